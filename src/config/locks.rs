@@ -127,7 +127,8 @@ impl LockKeys {
         let names = LockNames::parse(&self.resource, plain.unwrap_or(&self.lock))?;
         self.url
             .iter()
-            .try_for_each(|url| url.check_lease_names(&self.lock))?;
+            .try_for_each(|url| url.check_lease_names(&self.lock))
+            .map_err(|error| error.to_string())?;
         Ok(names)
     }
 

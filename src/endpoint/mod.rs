@@ -6,6 +6,7 @@ mod changed;
 mod connector;
 mod error;
 mod hosts;
+pub(crate) mod lock_url;
 mod login;
 pub(crate) mod options;
 mod parts;

@@ -3,10 +3,10 @@
 
 use std::collections::HashSet;
 
-use super::Options;
 use super::presented::encoded;
+use super::{Options, Stop};
 use crate::decide::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
-use crate::locks::{self, Election, Identity, Lock, Rank};
+use crate::locks::{self, Election, Identity, IdentityError, Lock, OpenError, Rank};
 
 /// One lock, as the arguments name it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -36,12 +36,66 @@ pub(super) struct Followed {
     pub(super) name: Option<String>,
 }
 
+/// What can be wrong with the arguments that name the locks.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ChoiceError {
+    #[error(transparent)]
+    Open(#[from] OpenError),
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    #[error("lock {place} of {count}: {error}")]
+    OneOfSeveral {
+        place: usize,
+        count: usize,
+        error: Box<ChoiceError>,
+    },
+    #[error("--follow has only one --name")]
+    SeveralElections,
+    #[error("a barrier has only one --name")]
+    SeveralBarriers,
+    #[error("{count} locks are too many; hold takes at most {LOCKS_MAX}. One lock can guard many resources")]
+    TooMany { count: usize },
+    #[error("--no-lock-name is for one lock; the gate tells several locks apart by their names")]
+    SeveralWithoutNames,
+    #[error("--lock-name must have 1 to {NAME_BYTES_MAX} bytes; to send no name, give --no-lock-name")]
+    NameLength,
+    #[error(
+        "it has no name that hold can send, and the gate tells several locks apart by their names; put \
+         --lock-name NAME after it"
+    )]
+    NoName,
+    #[error("{shown} is given twice; leave one out")]
+    Twice { shown: String },
+    #[error(
+        "{shown} has the same name as another one, so the gate can't tell them apart; leave one out, or put \
+         --lock-name NAME after it"
+    )]
+    SameName { shown: String },
+    #[error(
+        "the names and numbers of these locks can take {list_len} bytes, and a gate reads at most \
+         {LIST_BYTES_MAX}; choose shorter names"
+    )]
+    ListLength { list_len: usize },
+    #[error(
+        "{before} and {shown} can be the same lock in their service, so hold could wait for itself; leave one \
+         out, or choose another name in the service"
+    )]
+    SameLock { before: String, shown: String },
+}
+
+impl From<ChoiceError> for Stop {
+    fn from(error: ChoiceError) -> Stop {
+        Stop::failed(error.to_string())
+    }
+}
+
 /// The election in which the command takes part under this pattern, and warnings. Nothing is connected yet.
-pub(super) fn follow(options: &Options, pattern: &str) -> Result<(Followed, Vec<String>), String> {
+pub(super) fn follow(options: &Options, pattern: &str) -> Result<(Followed, Vec<String>), ChoiceError> {
     let [wanted] = &options.locks[..] else {
-        return Err("--follow has only one --name".into());
+        return Err(ChoiceError::SeveralElections);
     };
-    let (identity, mut warnings) = (Identity::read(pattern)?, Vec::new());
+    let identity = Identity::read(pattern)?;
+    let mut warnings = Vec::new();
     if pattern.chars().all(|sign| sign == '*') {
         warnings
             .push("--identity matches every process, so the command can get another leader's number".into());
@@ -52,26 +106,27 @@ pub(super) fn follow(options: &Options, pattern: &str) -> Result<(Followed, Vec<
 }
 
 /// The locks in the order in which they are taken, and warnings. Nothing is connected yet.
-pub(super) fn open(options: &Options) -> Result<(Vec<Chosen>, Vec<String>), String> {
+pub(super) fn open(options: &Options) -> Result<(Vec<Chosen>, Vec<String>), ChoiceError> {
     let count = options.locks.len();
     if count > LOCKS_MAX {
-        return Err(format!(
-            "{count} locks are too many; hold takes at most {LOCKS_MAX}. One lock can guard many resources"
-        ));
+        return Err(ChoiceError::TooMany { count });
     }
     if count > 1 && options.parties.is_some() {
-        return Err("a barrier has only one --name".into());
+        return Err(ChoiceError::SeveralBarriers);
     }
     if count > 1 && options.no_lock_name {
-        return Err(
-            "--no-lock-name is for one lock; the gate tells several locks apart by their names".into(),
-        );
+        return Err(ChoiceError::SeveralWithoutNames);
     }
-    let (mut all, mut warnings) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut warnings = Vec::new();
     for (at, wanted) in options.locks.iter().enumerate() {
         all.push(wanted.open(options, &mut warnings).map_err(|error| match count {
             1 => error,
-            _ => format!("lock {} of {count}: {error}", at + 1),
+            _ => ChoiceError::OneOfSeveral {
+                place: at + 1,
+                count,
+                error: Box::new(error),
+            },
         })?);
     }
     // An election has no rank, and comes first: a machine that doesn't lead must not keep a lock from the leader.
@@ -90,20 +145,18 @@ impl Chosen {
 }
 
 impl Wanted {
-    fn name_for_gate(&self, options: &Options, own: Option<String>) -> Result<Option<String>, String> {
+    fn name_for_gate(&self, options: &Options, own: Option<String>) -> Result<Option<String>, ChoiceError> {
         let fits = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
         match &self.lock_name {
             Some(name) if fits(name) => Ok(Some(name.clone())),
-            Some(_) => Err(format!(
-                "--lock-name must have 1 to {NAME_BYTES_MAX} bytes; to send no name, give --no-lock-name"
-            )),
+            Some(_) => Err(ChoiceError::NameLength),
             None if options.no_lock_name => Ok(None),
             // A gate has no lock with a longer name.
             None => Ok(own.filter(fits)),
         }
     }
 
-    fn open(&self, options: &Options, warnings: &mut Vec<String>) -> Result<Chosen, String> {
+    fn open(&self, options: &Options, warnings: &mut Vec<String>) -> Result<Chosen, ChoiceError> {
         let opened = locks::open_named(
             &self.url,
             self.name.as_deref(),
@@ -117,11 +170,7 @@ impl Wanted {
             (_, 1) => "the lock".to_owned(),
             (Some(name), _) => format!("the lock {name:?}"),
             (None, _) => {
-                return Err(
-                    "it has no name that hold can send, and the gate tells several locks apart by their \
-                    names; put --lock-name NAME after it"
-                        .into(),
-                );
+                return Err(ChoiceError::NoName);
             }
         };
         Ok(Chosen {
@@ -134,37 +183,31 @@ impl Wanted {
 }
 
 /// The locks are in their order.
-fn check_together(all: &[Chosen]) -> Result<(), String> {
-    let (mut names, mut list_len) = (HashSet::new(), 0);
+fn check_together(all: &[Chosen]) -> Result<(), ChoiceError> {
+    let mut names = HashSet::new();
+    let mut list_len = 0;
     for (at, chosen) in all.iter().enumerate() {
-        let shown = &chosen.shown;
+        let shown = chosen.shown.clone();
         let before = all[..at]
             .last()
             .filter(|before| chosen.rank.is_some() && before.rank == chosen.rank);
         match (before, names.insert(&chosen.name)) {
             (None, true) => {}
-            (Some(_), false) => return Err(format!("{shown} is given twice; leave one out")),
+            (Some(_), false) => return Err(ChoiceError::Twice { shown }),
             (Some(before), true) => {
-                return Err(format!(
-                    "{} and {shown} can be the same lock in their service, so hold could wait for itself; leave \
-                     one out, or choose another name in the service",
-                    before.shown
-                ));
+                return Err(ChoiceError::SameLock {
+                    before: before.shown.clone(),
+                    shown,
+                });
             }
             (None, false) => {
-                return Err(format!(
-                    "{shown} has the same name as another one, so the gate can't tell them apart; leave one out, \
-                     or put --lock-name NAME after it"
-                ));
+                return Err(ChoiceError::SameName { shown });
             }
         }
         list_len += encoded(chosen.name.as_deref().unwrap_or_default().as_bytes()).len() + BESIDE_NAME;
     }
     if list_len > LIST_BYTES_MAX {
-        return Err(format!(
-            "the names and numbers of these locks can take {list_len} bytes, and a gate reads at most \
-             {LIST_BYTES_MAX}; choose shorter names"
-        ));
+        return Err(ChoiceError::ListLength { list_len });
     }
     Ok(())
 }

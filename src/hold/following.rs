@@ -18,7 +18,7 @@ use crate::locks::{Candidacy, Election, Trouble};
 /// Runs the command until it ends, or until its term does. `pattern` is that of `--identity`.
 pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals) -> Result<u8, Stop> {
     let options = plan.options;
-    let (mut followed, warnings) = choice::follow(options, pattern).map_err(Stop::failed)?;
+    let (mut followed, warnings) = choice::follow(options, pattern)?;
     for warning in warnings {
         say!("warning: {warning}");
     }

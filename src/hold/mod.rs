@@ -166,7 +166,7 @@ async fn under_locks<T>(
     work: impl AsyncFnOnce(Renewals<'_>, &[Held], &mut Signals) -> Result<T, Stop>,
 ) -> Result<T, Stop> {
     let options = plan.options;
-    let (mut locks, warnings) = choice::open(options).map_err(Stop::failed)?;
+    let (mut locks, warnings) = choice::open(options)?;
     for warning in warnings {
         say!("warning: {warning}");
     }
@@ -191,7 +191,7 @@ async fn under_locks<T>(
                     ));
                 }
                 say!("beginning again with the first lock, because {loss}");
-                (locks, _) = choice::open(options).map_err(Stop::failed)?;
+                (locks, _) = choice::open(options)?;
             }
         }
     };

@@ -46,7 +46,7 @@ impl Trial<'_> {
         let (lock_names, has_tokens) = match &options.identity {
             Some(pattern) => (
                 choice::follow(options, pattern)
-                    .map_err(say::hidden)?
+                    .map_err(|error| say::hidden(error.to_string()))?
                     .0
                     .name
                     .into_iter()
@@ -54,7 +54,8 @@ impl Trial<'_> {
                 false,
             ),
             None => {
-                let (locks, _told_later) = choice::open(options).map_err(say::hidden)?;
+                let (locks, _told_later) =
+                    choice::open(options).map_err(|error| say::hidden(error.to_string()))?;
                 let has_tokens = options.parties.is_none() && !locks.iter().any(|lock| lock.is_command());
                 (
                     locks.into_iter().filter_map(|lock| lock.name).collect(),

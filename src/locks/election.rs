@@ -34,21 +34,33 @@ pub(crate) enum Candidacy {
 #[derive(Clone, Debug)]
 pub(crate) struct Identity(regex::Regex);
 
+/// What can be wrong with `--identity`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IdentityError {
+    #[error(
+        "--identity must have 1 to {PATTERN_MAX} bytes; it is the name that the command has in its election, as \
+         \"$(hostname)_*\""
+    )]
+    Length,
+    #[error("--identity ends in a single \\; write \\\\ for a backslash")]
+    EndsInBackslash,
+    #[error("--identity: {error}")]
+    TooComplex { error: regex::Error },
+}
+
 impl Identity {
-    pub(crate) fn read(pattern: &str) -> Result<Identity, String> {
+    pub(crate) fn read(pattern: &str) -> Result<Identity, IdentityError> {
         if pattern.trim().is_empty() || pattern.len() > PATTERN_MAX {
-            return Err(format!(
-                "--identity must have 1 to {PATTERN_MAX} bytes; it is the name that the command has in its election, \
-                 as \"$(hostname)_*\""
-            ));
+            return Err(IdentityError::Length);
         }
-        let (mut expression, mut characters) = (String::from("(?s)^"), pattern.chars());
+        let mut expression = String::from("(?s)^");
+        let mut characters = pattern.chars();
         while let Some(character) = characters.next() {
             match character {
                 '*' => expression += ".*",
                 '?' => expression += ".",
                 '\\' => {
-                    let plain = characters.next().ok_or(ENDS_IN_BACKSLASH)?;
+                    let plain = characters.next().ok_or(IdentityError::EndsInBackslash)?;
                     expression += &regex::escape(&plain.to_string());
                 }
                 plain => expression += &regex::escape(&plain.to_string()),
@@ -57,7 +69,7 @@ impl Identity {
         let expression = regex::Regex::new(&(expression + "$"));
         expression
             .map(Identity)
-            .map_err(|error| format!("--identity: {error}"))
+            .map_err(|error| IdentityError::TooComplex { error })
     }
 
     /// Whether the whole identity matches. An empty one is nobody's.
@@ -74,7 +86,6 @@ impl Identity {
 }
 
 const PATTERN_MAX: usize = 1024;
-const ENDS_IN_BACKSLASH: &str = r"--identity ends in a single \; write \\ for a backslash";
 
 #[cfg(test)]
 mod tests {

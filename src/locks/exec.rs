@@ -108,15 +108,19 @@ pub(super) struct Leadership {
     number: Option<Number>,
 }
 
+#[derive(Debug, thiserror::Error)]
+#[error("exec: lacks its command, as exec:./term.sh")]
+pub(crate) struct NoCommand;
+
 impl Leadership {
     pub(super) fn new(
         command: &str,
         name: Option<&str>,
         ttl: Duration,
         ttl_max: Duration,
-    ) -> Result<Leadership, String> {
+    ) -> Result<Leadership, NoCommand> {
         match command.trim() {
-            "" => Err("exec: lacks its command, as exec:./term.sh".into()),
+            "" => Err(NoCommand),
             command => Ok(Leadership {
                 command: command.to_owned(),
                 name: name.map(str::to_owned),

@@ -16,6 +16,7 @@ mod lease;
 mod mysql;
 mod naming;
 mod observer;
+mod open_error;
 pub(crate) mod password;
 mod postgres;
 mod redis;
@@ -23,7 +24,6 @@ mod servers;
 mod sql;
 mod store_url;
 mod succession;
-mod url;
 pub(crate) mod warnings;
 mod zookeeper;
 
@@ -32,7 +32,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::time::Duration;
 
-pub(crate) use self::election::{Candidacy, Election, Identity};
+pub(crate) use self::election::{Candidacy, Election, Identity, IdentityError};
 pub use self::exec::asked;
 pub(crate) use self::exec::{is_asked, unblock_signals};
 pub use self::lease::{Lease, Next};
@@ -40,15 +40,16 @@ pub(crate) use self::mysql::Facts as MysqlFacts;
 use self::naming::Naming;
 pub(crate) use self::naming::Rank;
 pub use self::observer::{Changes, LockState, Observer};
+pub(crate) use self::open_error::OpenError;
 pub(crate) use self::password::named_file;
 pub use self::postgres::Server as PostgresServer;
 pub(crate) use self::redis::sentinel_service;
 pub(crate) use self::redis::{RedisDatabase, redis_database};
 pub use self::store_url::StoreUrl;
-use self::url::{Form, Url};
 use crate::base::url::{Parts, Redactor, is_secret};
 use crate::base::{Moment, Secret, Token, TokenFormat};
 pub(crate) use crate::clients::variable;
+use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
 
 /// One lock at some service.
 ///
@@ -210,6 +211,12 @@ pub enum Trouble {
     Refused(String),
 }
 
+impl Trouble {
+    fn refused(error: impl std::error::Error) -> Trouble {
+        Trouble::Refused(error.to_string())
+    }
+}
+
 impl From<std::io::Error> for Trouble {
     fn from(error: std::io::Error) -> Trouble {
         Trouble::Away(error.to_string())
@@ -237,14 +244,14 @@ struct Service {
 }
 
 /// Opens a lock with a lease of this length. It adds warnings that the user should see.
-type Open = fn(&Url, Duration, &mut Vec<String>) -> Result<Box<dyn Lock>, String>;
+type Open = fn(&LockUrl, Duration, &mut Vec<String>) -> Result<Box<dyn Lock>, OpenError>;
 
 /// Makes a client that only reads.
-type Observe = fn(&Url) -> Result<Box<dyn Observer>, String>;
+type Observe = fn(&LockUrl) -> Result<Box<dyn Observer>, OpenError>;
 /// Makes a client that reads the election of this URL.
-type Follow = fn(&Url, Identity) -> Result<Box<dyn Election>, String>;
+type Follow = fn(&LockUrl, Identity) -> Result<Box<dyn Election>, OpenError>;
 /// Opens a barrier for this number of parties.
-type OpenBarrier = fn(&Url, usize, Duration) -> Result<Box<dyn Lock>, String>;
+type OpenBarrier = fn(&LockUrl, usize, Duration) -> Result<Box<dyn Lock>, OpenError>;
 
 /// All lock services that have URLs.
 const SERVICES: [&Service; 7] = [
@@ -262,7 +269,9 @@ const SERVICES: [&Service; 7] = [
 /// # Errors
 /// What is wrong with the URL, and what would be right.
 pub fn open(url: &str, ttl: Duration) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    open_named(url, None, None, ttl, ttl).map(|opened| (opened.lock, opened.warnings))
+    open_named(url, None, None, ttl, ttl)
+        .map(|opened| (opened.lock, opened.warnings))
+        .map_err(|error| error.to_string())
 }
 
 /// A barrier: `parties` clients start together and end together. All get the same number. The rest is as for
@@ -275,7 +284,9 @@ pub fn open_barrier(
     parties: usize,
     ttl: Duration,
 ) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    open_named(url, None, Some(parties), ttl, ttl).map(|opened| (opened.lock, opened.warnings))
+    open_named(url, None, Some(parties), ttl, ttl)
+        .map(|opened| (opened.lock, opened.warnings))
+        .map_err(|error| error.to_string())
 }
 
 /// A lock or a barrier that is not taken yet.
@@ -295,7 +306,7 @@ pub(crate) fn open_named(
     parties: Option<usize>,
     ttl: Duration,
     command_ttl_max: Duration,
-) -> Result<Opened, String> {
+) -> Result<Opened, OpenError> {
     let mut warnings = Vec::new();
     if let Some(command) = text.strip_prefix("exec:").filter(|_| parties.is_none()) {
         return Ok(Opened {
@@ -311,7 +322,7 @@ pub(crate) fn open_named(
         (None, _) => (service.open)(&url, ttl, &mut warnings)?,
         (Some(parties), Some(open)) => open(&url, parties, ttl)?,
         (Some(_), None) => {
-            return Err("a barrier needs a URL of etcd or ZooKeeper, as etcd://10.0.0.1:2379/nightly".into());
+            return Err(OpenError::NoBarrier);
         }
     };
     Ok(Opened {
@@ -328,22 +339,23 @@ pub(crate) fn follow(
     name: Option<&str>,
     identity: Identity,
     warnings: &mut Vec<String>,
-) -> Result<(Box<dyn Election>, Option<String>), String> {
+) -> Result<(Box<dyn Election>, Option<String>), OpenError> {
     let service = service_of(text).ok();
     let Some((service, follow)) = service.and_then(|service| Some((service, service.follow?))) else {
-        return Err(
-            "--follow needs the URL of an election, as kubernetes://NAMESPACE/NAME, zookeeper://HOST:PORT/PATH or \
-             etcd://HOST:PORT/NAME"
-                .into(),
-        );
+        return Err(OpenError::NoElection);
     };
     let url = service.lock_url(text, name, warnings)?;
     Ok((follow(&url, identity)?, service.name_for_gate(text, &url)))
 }
 
 impl Service {
-    fn lock_url(&self, text: &str, name: Option<&str>, warnings: &mut Vec<String>) -> Result<Url, String> {
-        let url = Url::of_lock(text, name, (self.port, self.form), warnings)?;
+    fn lock_url(
+        &self,
+        text: &str,
+        name: Option<&str>,
+        warnings: &mut Vec<String>,
+    ) -> Result<LockUrl, LockUrlError> {
+        let url = LockUrl::of_lock(text, name, (self.port, self.form), warnings)?;
         if url.password().is_some() || url.options.iter().any(|(name, _)| is_secret(name)) {
             warnings.push(format!(
                 "other users of this machine can read the password in the lock's URL; put it into {} instead",
@@ -353,7 +365,7 @@ impl Service {
         Ok(url)
     }
 
-    fn name_for_gate(&self, text: &str, url: &Url) -> Option<String> {
+    fn name_for_gate(&self, text: &str, url: &LockUrl) -> Option<String> {
         // A wrongly written URL can have a part of its password where the name stands.
         let is_in_path = self.form == Form::Name && !url.is_named_apart;
         let may_be_secret = is_in_path && Redactor::of(text).hidden_in(&url.name) != url.name;
@@ -361,20 +373,12 @@ impl Service {
     }
 }
 
-fn service_of(text: &str) -> Result<&'static Service, String> {
+fn service_of(text: &str) -> Result<&'static Service, OpenError> {
     let scheme = Parts::split(text).map(|parts| parts.family()).unwrap_or_default();
-    let service = SERVICES
+    SERVICES
         .into_iter()
-        .find(|service| service.schemes.contains(&&*scheme));
-    let Some(service) = service else {
-        let examples: Vec<&str> = SERVICES.iter().map(|service| service.example).collect();
-        // The text may have a password in it.
-        return Err(format!(
-            "this is not the URL of a lock service that is known here; there are {} and exec:COMMAND",
-            examples.join(", ")
-        ));
-    };
-    Ok(service)
+        .find(|service| service.schemes.contains(&&*scheme))
+        .ok_or(OpenError::UnknownService)
 }
 
 /// The URL of a lock service, without the name of a lock. It is shown without its password or its command.
@@ -408,6 +412,10 @@ impl ServiceUrl {
     /// # Errors
     /// A file that the client needs can't be used.
     pub fn observer(&self) -> Result<Box<dyn Observer>, String> {
+        self.open_observer().map_err(|error| error.to_string())
+    }
+
+    fn open_observer(&self) -> Result<Box<dyn Observer>, OpenError> {
         if let Some(command) = self.text.strip_prefix("exec:") {
             let leadership = exec::Leadership::new(command, None, OBSERVER_TTL, OBSERVER_TTL)?;
             return Ok(Box::new(leadership));
@@ -434,9 +442,9 @@ impl ServiceUrl {
         warnings
     }
 
-    fn read(&self, service: &Service, warnings: &mut Vec<String>) -> Result<Url, String> {
+    fn read(&self, service: &Service, warnings: &mut Vec<String>) -> Result<LockUrl, LockUrlError> {
         let usual = (service.port, service.form);
-        Url::of_service(&self.text, usual, self.password.clone(), warnings)
+        LockUrl::of_service(&self.text, usual, self.password.clone(), warnings)
     }
 }
 

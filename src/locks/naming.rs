@@ -3,7 +3,7 @@
 //! Two versions of `hold` that took the same locks in different orders could wait for each other for ever. So
 //! the order never changes.
 
-use super::url::Url;
+use crate::endpoint::lock_url::LockUrl;
 
 /// Which names are the same lock for a service.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,7 +35,7 @@ impl Naming {
         }
     }
 
-    pub(super) fn rank(self, url: &Url, service: &'static str) -> Rank {
+    pub(super) fn rank(self, url: &LockUrl, service: &'static str) -> Rank {
         let name = self.plain(&url.name);
         let name = match (self, name.parse::<i64>()) {
             (Naming::Path, _) => self

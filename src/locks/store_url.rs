@@ -3,15 +3,15 @@
 
 use std::fmt;
 
-use super::url::{Form, Url, name_and_port};
 use super::{mysql, postgres};
 use crate::base::url::Parts;
+use crate::endpoint::lock_url::{Form, LockUrl};
 
 /// The URL of one server. It is shown without its login and its options.
 pub struct StoreUrl<'u> {
     scheme: &'u str,
     port: u16,
-    url: Url,
+    url: LockUrl,
     /// TLS to a database takes any certificate, as its own clients do by default.
     pub(crate) takes_any_certificate: bool,
 }
@@ -23,7 +23,7 @@ impl<'u> StoreUrl<'u> {
     /// What is wrong with the URL. The text shows no part of it.
     pub fn read(text: &'u str, port: u16) -> Result<StoreUrl<'u>, String> {
         let parts = Parts::split(text).ok_or(WRONG)?;
-        let mut url = Url::with_options(parts, port, Form::Database).map_err(|_| WRONG)?;
+        let mut url = LockUrl::with_options(parts, port, Form::Database).map_err(|_| WRONG)?;
         url.is_of_store = true;
         let is_one_server =
             matches!(&url.written[..], [host] if !host.name.is_empty() && host.port.unwrap_or(port) != 0);
@@ -58,9 +58,7 @@ impl<'u> StoreUrl<'u> {
 
     /// The host without its port, as a certificate names it.
     pub fn server_name(&self) -> &str {
-        name_and_port(&self.url.hosts[0])
-            .expect("`read` has checked the host")
-            .0
+        self.url.written[0].name.trim_matches(['[', ']'])
     }
 
     /// The decoded path without its first slash.
@@ -89,7 +87,7 @@ impl<'u> StoreUrl<'u> {
             "verify-full"
         };
         let mode = ("sslmode", if tls { on } else { "disable" });
-        postgres::server(&self.with_option(mode)?, warnings)
+        postgres::server(&self.with_option(mode)?, warnings).map_err(|error| error.to_string())
     }
 
     /// The login to a MySQL server, with or without TLS.
@@ -98,7 +96,7 @@ impl<'u> StoreUrl<'u> {
     /// An option is wrong.
     pub fn mysql(&self, tls: bool, warnings: &mut Vec<String>) -> Result<mysql_async::Opts, String> {
         let mode = ("ssl-mode", if tls { "VERIFY_IDENTITY" } else { "DISABLED" });
-        let options = mysql::server(&self.with_option(mode)?, warnings)?;
+        let options = mysql::server(&self.with_option(mode)?, warnings).map_err(|error| error.to_string())?;
         let Some(checked) = options.ssl_opts().filter(|_| self.takes_any_certificate).cloned() else {
             return Ok(options);
         };
@@ -109,7 +107,7 @@ impl<'u> StoreUrl<'u> {
     }
 
     /// The URL with one more option. It replaces an earlier option of the same name.
-    fn with_option(&self, option: (&str, &str)) -> Result<Url, String> {
+    fn with_option(&self, option: (&str, &str)) -> Result<LockUrl, String> {
         if self.path().is_empty() {
             return Err(format!(
                 "the URL lacks the database, as {}://me@db/app",

@@ -10,9 +10,10 @@ use hyper::header::HOST;
 use hyper::{Request, Response, StatusCode};
 
 use super::super::servers::{Members, PATIENCE_MAX, Pace, within};
-use super::super::url::{Url, name_and_port};
 use super::super::{Trouble, variable};
+use super::url_error::ConsulUrlError;
 use crate::base::percent::encoded;
+use crate::endpoint::lock_url::LockUrl;
 use crate::net::{ClientFiles, ClientTls, HttpClient, Like, Stream, dial};
 
 /// Agents of one datacenter.
@@ -31,26 +32,29 @@ pub(super) struct Agent {
 pub(super) type Answer = Response<Bytes>;
 
 impl Agents {
-    pub(super) fn new(url: &Url, ttl: Duration) -> Result<Agents, String> {
+    pub(super) fn new(url: &LockUrl, ttl: Duration) -> Result<Agents, ConsulUrlError> {
         if url.scheme != "consul" {
-            return Err("a URL of Consul begins with consul://; for TLS, set CONSUL_HTTP_SSL=true".into());
+            return Err(ConsulUrlError::Scheme);
         }
         if !url.database.is_empty() {
-            return Err("this URL of Consul must not name a lock, nor have another path; make the path a part of the lock's name".into());
+            return Err(ConsulUrlError::Path);
         }
         let [datacenter, token] = url.options(["dc", "token"])?;
         let token = token_of(url, token)?;
-        let agents = url.hosts.iter().map(|host| {
+        let agents = url.hosts.iter().zip(&url.written).map(|(host, written)| {
             let agent = Agent {
                 host: host.clone(),
-                tls: tls_for(host)?,
+                tls: tls_for(&written.name)?,
                 token: token.clone(),
                 datacenter: datacenter.map(encoded),
                 idle: RefCell::default(),
             };
             Ok((host.clone(), agent))
         });
-        Ok(Agents(Members::new(agents.collect::<Result<_, String>>()?, ttl)))
+        Ok(Agents(Members::new(
+            agents.collect::<Result<_, ConsulUrlError>>()?,
+            ttl,
+        )))
     }
 
     /// The first answer of any agent. The request may arrive more than once.
@@ -150,24 +154,20 @@ impl Agent {
     }
 }
 
-fn token_of(url: &Url, option: Option<&str>) -> Result<Option<String>, String> {
+fn token_of(url: &LockUrl, option: Option<&str>) -> Result<Option<String>, ConsulUrlError> {
     let written = url.password().or(option.map(str::to_owned));
     if url.is_named_apart && url.user.is_some() && written.is_none() {
-        return Err(
-            "Consul has no users; put the token into CONSUL_HTTP_TOKEN, or write consul://:TOKEN@HOST".into(),
-        );
+        return Err(ConsulUrlError::User);
     }
     let token = written.or_else(|| variable("CONSUL_HTTP_TOKEN"));
     let (None, Some(path)) = (&token, variable("CONSUL_HTTP_TOKEN_FILE")) else {
         return Ok(token);
     };
-    let text =
-        std::fs::read_to_string(&path).map_err(|error| format!("CONSUL_HTTP_TOKEN_FILE: {path}: {error}"))?;
+    let text = std::fs::read_to_string(&path).map_err(|error| ConsulUrlError::TokenFile { path, error })?;
     Ok(Some(text.trim().to_owned()))
 }
 
-fn tls_for(host: &str) -> Result<Option<ClientTls>, String> {
-    let (name, _) = name_and_port(host)?;
+fn tls_for(name: &str) -> Result<Option<ClientTls>, ConsulUrlError> {
     if !matches!(variable("CONSUL_HTTP_SSL").as_deref(), Some("true" | "1")) {
         return Ok(None);
     }
@@ -182,10 +182,7 @@ fn tls_for(host: &str) -> Result<Option<ClientTls>, String> {
         files,
         variable("CONSUL_TLS_SERVER_NAME").as_deref().unwrap_or(name),
     );
-    tls.map(Some).map_err(|unfit| {
-        let text = unfit.for_options("CONSUL_CACERT", "CONSUL_CLIENT_CERT");
-        format!("CONSUL_CACERT, CONSUL_CLIENT_CERT, CONSUL_CLIENT_KEY or CONSUL_TLS_SERVER_NAME: {text}")
-    })
+    tls.map(Some).map_err(ConsulUrlError::TlsFile)
 }
 
 const NEEDED_RIGHTS: &str = "set CONSUL_HTTP_TOKEN to a token whose policy has `write` for the lock's key and for \

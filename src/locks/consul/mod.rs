@@ -13,6 +13,7 @@
 mod agents;
 mod entry;
 mod observer;
+mod url_error;
 
 use std::time::Duration;
 
@@ -23,13 +24,14 @@ use tokio::time::{sleep, timeout};
 use self::agents::{Agent, Agents};
 use self::entry::{Entry, LOCK_FLAGS, index_of, path_of};
 use self::observer::ConsulObserver;
+pub(super) use self::url_error::ConsulUrlError;
 use super::naming::Naming;
 use super::servers::PATIENCE;
-use super::url::{Form, Url};
 use super::warnings::warn;
 use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner};
 use crate::base::clock::boot_now;
 use crate::base::{Moment, TokenFormat};
+use crate::endpoint::lock_url::{Form, LockUrl};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["consul"],
@@ -68,11 +70,9 @@ struct Renewal {
 }
 
 impl ConsulLock {
-    fn new(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<ConsulLock, String> {
+    fn new(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<ConsulLock, ConsulUrlError> {
         if !(TTL_MIN..=TTL_MAX).contains(&ttl) {
-            return Err(format!(
-                "--ttl {ttl:?} does not suit Consul: from {TTL_MIN:?} to {TTL_MAX:?}"
-            ));
+            return Err(ConsulUrlError::Ttl { ttl });
         }
         if ttl > LOCK_DELAY_MAX {
             warnings.push(format!(

@@ -13,15 +13,16 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::super::servers::{Members, PATIENCE, Pace};
-use super::super::url::Url;
 use super::super::warnings::warn;
 use super::super::{Trouble, variable};
 use super::errors::{etcd_says, is_lease_gone, needs_login};
 use super::risks;
+use super::url_error::EtcdUrlError;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::etcd;
-use crate::net::{ClientTls, Contents};
+use crate::endpoint::lock_url::LockUrl;
+use crate::net::{ClientTls, Contents, Unfit};
 
 pub(super) struct Cluster {
     /// Each member with its connection. Open questions share it, because a login is much work for etcd.
@@ -29,7 +30,7 @@ pub(super) struct Cluster {
     /// A connection is not used again after such a silence.
     silence_max: Duration,
     /// Files that can't be used fail each question. They don't keep a gate from starting.
-    tls: Option<Result<ClientTls, String>>,
+    tls: Option<Result<ClientTls, Unfit>>,
     /// The user and the password.
     login: Option<(String, String)>,
     /// How many connections were made.
@@ -65,16 +66,16 @@ pub(super) struct Renewal {
 type Found<const GETS: usize> = (i64, [Vec<KeyValue>; GETS]);
 
 impl Cluster {
-    pub(super) fn new(url: &Url, ttl: Duration) -> Result<Cluster, String> {
+    pub(super) fn new(url: &LockUrl, ttl: Duration) -> Result<Cluster, EtcdUrlError> {
         if !url.database.is_empty() {
-            return Err("this URL of etcd must not name a lock, nor have another path; make the path a part of the lock's name".into());
+            return Err(EtcdUrlError::Path);
         }
         let files = url.options(["cacert", "cert", "key"])?;
         let (kind, contents) = match &*url.scheme {
             "etcds" => ("https", Some(certificates(files)?)),
             "etcd" if files == [None; 3] => ("http", None),
-            "etcd" => return Err("the options cacert, cert and key are for TLS; write etcds://".into()),
-            _ => return Err("a URL of etcd begins with etcd://, or with etcds:// for TLS".into()),
+            "etcd" => return Err(EtcdUrlError::FilesWithoutTls),
+            _ => return Err(EtcdUrlError::Scheme),
         };
         let members = url
             .hosts
@@ -89,9 +90,7 @@ impl Cluster {
             } else {
                 (ttl / 8).min(PATIENCE)
             },
-            tls: contents.map(|contents| {
-                etcd::tls(contents, None).map_err(|unfit| unfit.for_options("cacert", "cert"))
-            }),
+            tls: contents.map(|contents| etcd::tls(contents, None)),
             login,
             connections: Cell::new(0),
             last_connection: Cell::new(0),
@@ -262,7 +261,10 @@ impl Cluster {
             }
         }
         let tls = self.tls.as_ref().map(Result::as_ref).transpose();
-        let tls = tls.map_err(|why| Trouble::Refused(format!("TLS to etcd can't be set up: {why}")))?;
+        let tls = tls.map_err(|unfit| {
+            let why = unfit.for_options("cacert", "cert");
+            Trouble::Refused(format!("TLS to etcd can't be set up: {why}"))
+        })?;
         let client = etcd::client(endpoint, tls, |usual| usual).await?;
         self.connections.set(self.connections.get() + 1);
         let connection = Rc::new(Connection {
@@ -288,7 +290,7 @@ impl Cluster {
 }
 
 /// As for `etcdctl`: the password follows the name, or has a variable of its own.
-fn login(url: &Url) -> Option<(String, String)> {
+fn login(url: &LockUrl) -> Option<(String, String)> {
     let known = variable("ETCDCTL_USER").unwrap_or_default();
     let (known_user, known_password) = known.split_once(':').unwrap_or((&known, ""));
     let user = url.user.as_deref().unwrap_or(known_user);
@@ -298,7 +300,7 @@ fn login(url: &Url) -> Option<(String, String)> {
 }
 
 /// The files that the URL's options name, or else those that `etcdctl` uses.
-fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Contents, String> {
+fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Contents, EtcdUrlError> {
     let file = |option: Option<&str>, name: &str, role: &'static str| {
         let in_variable = format!("ETCDCTL_{}", name.to_ascii_uppercase());
         let (path, place) = match option {
@@ -308,7 +310,7 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Cont
         path.map(|path| {
             std::fs::read(crate::locks::named_file(&path))
                 .map(|bytes| (role, PathBuf::from(&path), Ok(bytes)))
-                .map_err(|error| format!("{place}: {path}: {error}"))
+                .map_err(|error| EtcdUrlError::TlsFile { place, path, error })
         })
         .transpose()
     };
@@ -318,7 +320,7 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Cont
     }
     let pair = file(certificate, "cert", "cert_file")?.zip(file(key, "key", "key_file")?);
     if pair.is_none() && certificate.or(key).is_some() {
-        return Err("the options cert and key need each other; give both".into());
+        return Err(EtcdUrlError::HalfPair);
     }
     let (certificate, key) = pair.unzip();
     Ok(Contents(

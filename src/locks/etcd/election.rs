@@ -12,10 +12,11 @@ use tokio::time::{sleep, timeout};
 
 use super::PAUSE;
 use super::cluster::Cluster;
+use super::url_error::EtcdUrlError;
+use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::servers::{PATIENCE, PATIENCE_MAX, within};
 use crate::locks::succession::{Record, Succession};
-use crate::locks::url::Url;
 use crate::locks::warnings::warn;
 use crate::locks::{Candidacy, Doing, Election, Identity, OBSERVER_TTL, Trouble};
 
@@ -92,7 +93,7 @@ impl Election for EtcdElection {
 }
 
 impl EtcdElection {
-    pub(super) fn new(url: &Url, identity: Identity) -> Result<EtcdElection, String> {
+    pub(super) fn new(url: &LockUrl, identity: Identity) -> Result<EtcdElection, EtcdUrlError> {
         Ok(EtcdElection {
             etcd: Cluster::new(url, OBSERVER_TTL)?,
             prefix: format!("{}/", url.name),

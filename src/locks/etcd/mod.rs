@@ -16,6 +16,7 @@ mod election;
 mod errors;
 mod observer;
 mod risks;
+mod url_error;
 
 use std::time::Duration;
 
@@ -25,12 +26,13 @@ use etcd_client::{
 use tokio::time::{sleep, timeout};
 
 use self::cluster::Cluster;
+pub(super) use self::url_error::EtcdUrlError;
 use super::barrier::Barrier;
 use super::naming::Naming;
-use super::url::{Form, Url};
 use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner, random_id};
 use crate::base::clock::boot_now;
 use crate::base::{Moment, TokenFormat};
+use crate::endpoint::lock_url::{Form, LockUrl};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["etcd", "etcds"],
@@ -91,7 +93,7 @@ struct Grant {
 }
 
 impl EtcdLock {
-    fn new(url: &Url, ttl: Duration) -> Result<EtcdLock, String> {
+    fn new(url: &LockUrl, ttl: Duration) -> Result<EtcdLock, EtcdUrlError> {
         Ok(EtcdLock {
             cluster: Cluster::new(url, ttl)?,
             prefix: format!("{}/", url.name),

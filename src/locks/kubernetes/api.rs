@@ -18,8 +18,9 @@ use super::answer::{ANSWER_BYTES_MAX, Answer, Verb, message_of};
 use super::connection::{Connection, cause_of};
 use super::credentials::Source;
 use super::record::{Record, is_name, is_namespace, version_of};
+use super::url_error::KubernetesUrlError;
+use crate::endpoint::lock_url::LockUrl;
 use crate::locks::servers::within;
-use crate::locks::url::{NO_NAMESPACE, Url};
 use crate::locks::{Trouble, variable};
 use crate::net::HttpClient;
 
@@ -79,27 +80,23 @@ struct Permission {
 impl Api {
     /// Checks the namespace, the options, and the name if the URL has one. A call takes five times `pace` at most,
     /// or five seconds if that is more, beside the time of a credential plugin.
-    pub(super) fn new(url: &Url, pace: Duration) -> Result<Api, String> {
+    pub(super) fn new(url: &LockUrl, pace: Duration) -> Result<Api, KubernetesUrlError> {
         let [kubeconfig, context] = url.options(["kubeconfig", "context"])?;
         if kubeconfig == Some("") || context == Some("") {
-            return Err(
-                "the options kubeconfig and context need a value, as ?kubeconfig=FILE&context=NAME".into(),
-            );
+            return Err(KubernetesUrlError::EmptyOption);
         }
         let namespace = url.written.first().map(|host| host.name.clone());
         if namespace
             .as_ref()
             .is_some_and(|namespace| !is_namespace(namespace))
         {
-            return Err(format!(
-                "{NO_NAMESPACE}. A namespace has up to 63 small letters, digits and inner dashes"
-            ));
+            return Err(KubernetesUrlError::Namespace);
         }
         if !url.database.is_empty() {
-            return Err("this URL must end after the namespace, as kubernetes://default, because the Lease is named elsewhere".into());
+            return Err(KubernetesUrlError::Path);
         }
         if !url.name.is_empty() && !is_name(&url.name) {
-            return Err("the name of a Lease has up to 253 small letters, digits, and inner dashes and dots, as nightly-report".into());
+            return Err(KubernetesUrlError::Name);
         }
         let source = Source::Options {
             kubeconfig: kubeconfig.map(crate::locks::named_file),

@@ -71,7 +71,7 @@ impl Connection {
         if self.config.is_none() || std::mem::take(&mut self.is_stale) {
             match self.source.load() {
                 Ok(config) => self.config = Some(config),
-                Err(error) if self.config.is_none() => return Err(Trouble::Refused(error)),
+                Err(error) if self.config.is_none() => return Err(Trouble::refused(error)),
                 // The file may be half written, or removed since the start.
                 Err(_) => {}
             }

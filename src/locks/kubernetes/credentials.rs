@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use http::Uri;
 
-use super::kubeconfig::{Cluster, Kubeconfig, Named, User, data_or_file};
+use super::kubeconfig::{Cluster, Kubeconfig, KubeconfigError, Named, User, data_or_file};
 use crate::locks::variable;
 
 /// Where the settings are. After the first [`Source::load`] it names one context, so that
@@ -32,26 +32,51 @@ pub(super) struct Config {
     pub(super) namespace: String,
 }
 
+/// Why there are no settings.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum CredentialsError {
+    #[error(transparent)]
+    File(#[from] KubeconfigError),
+    #[error(
+        "there are no credentials for Kubernetes: no file in KUBECONFIG or at ~/.kube/config, and no service \
+         account of a pod; set KUBECONFIG, or add ?kubeconfig=FILE to the URL"
+    )]
+    NotFound,
+    #[error(
+        "the pod's service account can't be used: {error}; set automountServiceAccountToken: true, or add \
+         ?kubeconfig=FILE to the URL"
+    )]
+    ServiceAccount { error: io::Error },
+    #[error("the kubeconfig has no current context; add ?context=NAME to the URL")]
+    NoCurrentContext,
+    #[error(
+        "the kubeconfig has a proxy-url, and fencegate uses no proxy; connect directly, or through `kubectl \
+         proxy`"
+    )]
+    Proxy,
+    #[error("the kubeconfig's user has an auth-provider; use a credential plugin (exec) in its place")]
+    AuthProvider,
+    #[error("the kubeconfig has no context {name:?}; `kubectl config get-contexts` lists them")]
+    UnknownContext { name: String },
+    #[error("the kubeconfig's context {name:?} can't be used: {error}")]
+    UnfitContext { name: String, error: io::Error },
+}
+
 impl Source {
     /// Reads the files. It connects to nothing and runs nothing.
-    pub(super) fn load(&mut self) -> Result<Config, String> {
+    pub(super) fn load(&mut self) -> Result<Config, CredentialsError> {
         match self {
             Source::Options { kubeconfig, context } => {
                 *self = find(kubeconfig.as_deref(), context.as_deref())?;
                 self.load()
             }
             Source::Files { files, context } => of_context(Kubeconfig::read(files)?, context),
-            Source::ServiceAccount => of_pod().map_err(|error| {
-                format!(
-                    "the pod's service account can't be used: {error}; set automountServiceAccountToken: true, or add \
-                     ?kubeconfig=FILE to the URL"
-                )
-            }),
+            Source::ServiceAccount => of_pod().map_err(|error| CredentialsError::ServiceAccount { error }),
         }
     }
 }
 
-fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Source, String> {
+fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Source, CredentialsError> {
     let files: Vec<PathBuf> = match (kubeconfig, variable("KUBECONFIG"), variable("HOME")) {
         (Some(file), ..) => vec![file.into()],
         (None, Some(list), _) => std::env::split_paths(&list)
@@ -68,30 +93,31 @@ fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Source, Stri
     match context.map(str::to_owned).or(current) {
         Some(context) if !files.is_empty() => Ok(Source::Files { files, context }),
         None if is_in_pod && kubeconfig.is_none() && all.clusters.is_empty() => Ok(Source::ServiceAccount),
-        _ if files.is_empty() => Err(NONE.into()),
-        _ => Err("the kubeconfig has no current context; add ?context=NAME to the URL".into()),
+        _ if files.is_empty() => Err(CredentialsError::NotFound),
+        _ => Err(CredentialsError::NoCurrentContext),
     }
 }
 
-fn of_context(all: Kubeconfig, name: &str) -> Result<Config, String> {
+fn of_context(all: Kubeconfig, name: &str) -> Result<Config, CredentialsError> {
     let find = |list: Vec<Named>, name: &str| list.into_iter().find(|named| named.name == name);
     let Some(Named { context, .. }) = find(all.contexts, name) else {
-        return Err(format!(
-            "the kubeconfig has no context {name:?}; `kubectl config get-contexts` lists them"
-        ));
+        return Err(CredentialsError::UnknownContext {
+            name: name.to_owned(),
+        });
     };
     let cluster = find(all.clusters, &context.cluster).unwrap_or_default().cluster;
     let user = find(all.users, &context.user).unwrap_or_default().user;
     if !cluster.proxy_url.is_empty() {
-        return Err("the kubeconfig has a proxy-url, and fencegate uses no proxy; connect directly, or through `kubectl proxy`".into());
+        return Err(CredentialsError::Proxy);
     }
-    let config = Config::new(cluster, user, context.namespace)
-        .map_err(|error| format!("the kubeconfig's context {name:?} can't be used: {error}"))?;
+    let config =
+        Config::new(cluster, user, context.namespace).map_err(|error| CredentialsError::UnfitContext {
+            name: name.to_owned(),
+            error,
+        })?;
     let provider = &config.user.auth_provider;
     if !provider.is_null() && (provider["name"] != "oidc" || !provider["config"]["id-token"].is_string()) {
-        return Err(
-            "the kubeconfig's user has an auth-provider; use a credential plugin (exec) in its place".into(),
-        );
+        return Err(CredentialsError::AuthProvider);
     }
     Ok(config)
 }
@@ -136,6 +162,3 @@ impl Config {
         })
     }
 }
-
-const NONE: &str = "there are no credentials for Kubernetes: no file in KUBECONFIG or at ~/.kube/config, and no service \
-    account of a pod; set KUBECONFIG, or add ?kubeconfig=FILE to the URL";

@@ -11,7 +11,8 @@ use self::terms::Terms;
 use super::api::{Api, Event, Watch, WatchError};
 use super::record::Record;
 use super::term::STEPS_MAX;
-use crate::locks::url::Url;
+use super::url_error::KubernetesUrlError;
+use crate::endpoint::lock_url::LockUrl;
 use crate::locks::warnings::warn;
 use crate::locks::{Candidacy, Doing, Election, Identity, Trouble};
 
@@ -25,7 +26,7 @@ struct LeaseElection {
     has_gap: bool,
 }
 
-pub(super) fn follow(url: &Url, identity: Identity) -> Result<Box<dyn Election>, String> {
+pub(super) fn follow(url: &LockUrl, identity: Identity) -> Result<Box<dyn Election>, KubernetesUrlError> {
     Ok(Box::new(LeaseElection {
         api: Api::new(url, PACE)?,
         name: url.name.clone(),

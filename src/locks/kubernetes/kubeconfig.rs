@@ -85,17 +85,26 @@ pub(super) struct Exec {
     pub(super) provide_cluster_info: bool,
 }
 
+/// Why a file is of no use. No variant shows the file's text.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum KubeconfigError {
+    #[error("the kubeconfig {file} can't be read: {error}")]
+    Unreadable { file: PathBuf, error: io::Error },
+    #[error("{file} is no valid kubeconfig; `kubectl config view` says what is wrong")]
+    Invalid { file: PathBuf },
+}
+
 impl Kubeconfig {
     /// All files as one. The first current context counts, and the first entry of each name.
-    pub(super) fn read(files: &[PathBuf]) -> Result<Kubeconfig, String> {
+    pub(super) fn read(files: &[PathBuf]) -> Result<Kubeconfig, KubeconfigError> {
         let mut all = Kubeconfig::default();
         for file in files {
-            let name = file.display();
-            let bytes =
-                fs::read(file).map_err(|error| format!("the kubeconfig {name} can't be read: {error}"))?;
-            all.add(&bytes, file).ok_or_else(|| {
-                format!("{name} is no valid kubeconfig; `kubectl config view` says what is wrong")
+            let bytes = fs::read(file).map_err(|error| KubeconfigError::Unreadable {
+                file: file.clone(),
+                error,
             })?;
+            all.add(&bytes, file)
+                .ok_or_else(|| KubeconfigError::Invalid { file: file.clone() })?;
         }
         Ok(all)
     }

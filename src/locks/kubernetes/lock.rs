@@ -12,11 +12,12 @@ use tokio::time::sleep;
 use super::api::Api;
 use super::record::{NUMBER_KEY, Record};
 use super::term::rule::Habit;
+use super::url_error::KubernetesUrlError;
 use super::waiting::{Waiting, seems_renewed};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::endpoint::lock_url::LockUrl;
 use crate::locks::servers::PATIENCE;
-use crate::locks::url::Url;
 use crate::locks::warnings::warn;
 use crate::locks::{ASK_AGAIN, LockClient, Number, Taken, Trouble, owner, random_id};
 
@@ -48,7 +49,7 @@ struct Tenure {
 }
 
 impl LeaseLock {
-    pub(super) fn new(url: &Url, ttl: Duration) -> Result<LeaseLock, String> {
+    pub(super) fn new(url: &LockUrl, ttl: Duration) -> Result<LeaseLock, KubernetesUrlError> {
         Ok(LeaseLock {
             api: Api::new(url, (ttl / 10).clamp(PACE_MIN, PATIENCE))?,
             name: url.name.clone(),

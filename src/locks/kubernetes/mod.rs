@@ -12,15 +12,17 @@ mod observer;
 mod plugin;
 mod record;
 mod term;
+mod url_error;
 mod waiting;
 mod yaml;
 
 use self::lock::LeaseLock;
 use self::observer::LeaseObserver;
+pub(super) use self::url_error::KubernetesUrlError;
 use super::naming::Naming;
-use super::url::Form;
 use super::{Service, ServiceUrl, service_of};
 use crate::base::TokenFormat;
+use crate::endpoint::lock_url::Form;
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["kubernetes"],
@@ -32,17 +34,17 @@ pub(super) const SERVICE: Service = Service {
     open: |url, ttl, _| Ok(Box::new(LeaseLock::new(url, ttl)?)),
     observe: |url| Ok(Box::new(LeaseObserver::new(url)?)),
     format: TokenFormat::Integer,
-    follow: Some(election::follow),
+    follow: Some(|url, identity| Ok(election::follow(url, identity)?)),
     open_barrier: None,
 };
 
 impl ServiceUrl {
     /// Refuses the key `lock` if its fixed text fits the name of no Lease. Other services take any name.
-    pub(crate) fn check_lease_names(&self, pattern: &str) -> Result<(), String> {
+    pub(crate) fn check_lease_names(&self, pattern: &str) -> Result<(), KubernetesUrlError> {
         let fixed: Vec<&str> = pattern.split(['{', '}']).step_by(2).collect();
         let is_kubernetes = service_of(&self.text).is_ok_and(|service| service.form == Form::Namespace);
         match is_kubernetes && !record::is_name(&fixed.join("a")) {
-            true => Err("the name of a Lease has only small letters, digits, and inner dashes and dots; write it as \"jobs-{share}\"".into()),
+            true => Err(KubernetesUrlError::Pattern),
             false => Ok(()),
         }
     }

@@ -8,10 +8,11 @@ use tokio::time::{Instant, timeout};
 use super::api::{Api, Event, Listing, Watch, WatchError};
 use super::record::{Record, is_name};
 use super::term::{Term, free_at, state_of};
+use super::url_error::KubernetesUrlError;
 use crate::base::Token;
 use crate::base::clock::boot_now;
+use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
-use crate::locks::url::Url;
 use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
 
 pub(super) struct LeaseObserver {
@@ -108,7 +109,7 @@ impl Observer for LeaseObserver {
 }
 
 impl LeaseObserver {
-    pub(super) fn new(url: &Url) -> Result<LeaseObserver, String> {
+    pub(super) fn new(url: &LockUrl) -> Result<LeaseObserver, KubernetesUrlError> {
         Ok(LeaseObserver {
             api: Api::new(url, PACE)?,
             terms: HashMap::new(),

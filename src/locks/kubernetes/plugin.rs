@@ -1,5 +1,7 @@
 //! Runs the credential plugin of a kubeconfig, such as `aws eks get-token`.
 
+use std::io;
+use std::process::ExitStatus;
 use std::time::{Duration, SystemTime};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -30,7 +32,20 @@ pub(super) struct Plugin {
     issued: Option<Issued>,
     /// When the next run begins, while the last credentials are still used.
     renew_at: Option<SystemTime>,
-    running: Option<JoinHandle<Result<Issued, String>>>,
+    running: Option<JoinHandle<Result<Issued, PluginError>>>,
+}
+
+/// Its text follows the plugin's name. No variant shows the plugin's arguments or its output.
+#[derive(Debug, thiserror::Error)]
+enum PluginError {
+    #[error("did not end within {RUN_MAX:?}; it must not wait for a person")]
+    Late,
+    #[error("can't be run: {error}; install it, or give its whole path")]
+    NotRun { error: io::Error },
+    #[error("has failed ({status}); log in, so that kubectl works without a question")]
+    Failed { status: ExitStatus },
+    #[error("has printed no ExecCredential with a token or a certificate")]
+    NoCredential,
 }
 
 impl Plugin {
@@ -40,18 +55,32 @@ impl Plugin {
         if self.running.is_none() && (self.issued.is_none() || self.renew_at.is_some_and(|at| at <= now)) {
             self.running = Some(tokio::spawn(run(command(exec, config))));
         }
-        let mut failure = String::new();
         if let Some(running) = &mut self.running
             && (self.issued.is_none() || running.is_finished())
         {
-            let outcome = running.await.unwrap_or_else(|error| Err(error.to_string()));
+            let outcome = running.await;
             self.running = None;
-            match outcome {
-                Ok(issued) => (self.renew_at, self.issued) = (issued.renew_at(), Some(issued)),
-                Err(error) => (self.renew_at, failure) = (Some(now + PAUSE_MIN), error),
+            let program = &exec.command;
+            let failed =
+                |error| Trouble::Refused(format!("the kubeconfig's credential plugin {program:?} {error}"));
+            match outcome
+                .map_err(Trouble::refused)
+                .and_then(|ran| ran.map_err(failed))
+            {
+                Ok(issued) => {
+                    self.renew_at = issued.renew_at();
+                    self.issued = Some(issued);
+                }
+                Err(trouble) => {
+                    self.renew_at = Some(now + PAUSE_MIN);
+                    return self.issued.as_ref().ok_or(trouble);
+                }
             }
         }
-        self.issued.as_ref().ok_or(Trouble::Refused(failure))
+        Ok(self
+            .issued
+            .as_ref()
+            .expect("without credentials, the plugin has just run"))
     }
 
     /// The server has refused the credentials.
@@ -104,32 +133,19 @@ fn command(exec: &Exec, config: &Config) -> Command {
     command
 }
 
-/// No error shows the plugin's arguments or its output.
-async fn run(command: Command) -> Result<Issued, String> {
-    let program = command.as_std().get_program().display().to_string();
-    let failed = |what: String| format!("the kubeconfig's credential plugin {program:?} {what}");
+async fn run(command: Command) -> Result<Issued, PluginError> {
     let (status, output) = timeout(RUN_MAX, output_of(command, OUTPUT_BYTES_MAX))
         .await
-        .map_err(|_late| {
-            failed(format!(
-                "did not end within {RUN_MAX:?}; it must not wait for a person"
-            ))
-        })?
-        .map_err(|error| {
-            failed(format!(
-                "can't be run: {error}; install it, or give its whole path"
-            ))
-        })?;
+        .map_err(|_late| PluginError::Late)?
+        .map_err(|error| PluginError::NotRun { error })?;
     if !status.success() {
-        return Err(failed(format!(
-            "has failed ({status}); log in, so that kubectl works without a question"
-        )));
+        return Err(PluginError::Failed { status });
     }
     let printed: serde_json::Value = serde_json::from_slice(&output).unwrap_or_default();
     let issued = Issued::deserialize(&printed["status"]).ok();
     issued
         .filter(|issued| issued.token.is_some() || issued.client_certificate_data.is_some())
-        .ok_or_else(|| failed("has printed no ExecCredential with a token or a certificate".into()))
+        .ok_or(PluginError::NoCredential)
 }
 
 const RUN_MAX: Duration = Duration::from_secs(30);

@@ -14,12 +14,13 @@ use mysql_async::Opts;
 pub(crate) use self::facts::Facts;
 use self::login::Login;
 use self::session::Host;
+pub(crate) use self::settings::MysqlUrlError;
 use self::settings::Settings;
 use super::naming::Naming;
 use super::sql::{Members, SqlLock};
-use super::url::{Form, Url};
 use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
+use crate::endpoint::lock_url::{Form, LockUrl};
 use crate::endpoint::tls::Mode;
 
 pub(super) const SERVICE: Service = Service {
@@ -36,7 +37,7 @@ pub(super) const SERVICE: Service = Service {
     open_barrier: None,
 };
 
-fn lock(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<Host>, String> {
+fn lock(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<Host>, MysqlUrlError> {
     let settings = Settings::read(url, &variable, warnings)?;
     warnings.extend(settings.warning.clone());
     let hosts = settings
@@ -52,7 +53,7 @@ fn lock(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<
 }
 
 /// The first server of a URL, for `fencegate bypass`. Nothing but the URL says where it is.
-pub(super) fn server(url: &Url, warnings: &mut Vec<String>) -> Result<Opts, String> {
+pub(super) fn server(url: &LockUrl, warnings: &mut Vec<String>) -> Result<Opts, MysqlUrlError> {
     url.options(settings::ORIGINAL)?;
     let settings = Settings::read(url, &variable, warnings)?;
     let login = Login::new(&settings, &settings.places[0], OBSERVER_TTL);

@@ -10,12 +10,13 @@ use std::time::Duration;
 
 pub use self::server::Server;
 use self::session::Host;
+pub(crate) use self::settings::PostgresUrlError;
 use self::settings::Settings;
 use super::naming::Naming;
 use super::sql::{Members, SqlLock};
-use super::url::{Form, Url};
 use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
+use crate::endpoint::lock_url::{Form, LockUrl};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["postgres", "postgresql", "postgis"],
@@ -31,7 +32,7 @@ pub(super) const SERVICE: Service = Service {
     open_barrier: None,
 };
 
-fn lock(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<Host>, String> {
+fn lock(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<Host>, PostgresUrlError> {
     let settings = Settings::read(url, &variable, warnings)?;
     let hosts = settings
         .places
@@ -46,7 +47,7 @@ fn lock(url: &Url, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<
 }
 
 /// The first server of a URL, for `fencegate bypass`. Nothing but the URL says where it is.
-pub(super) fn server(url: &Url, warnings: &mut Vec<String>) -> Result<Server, String> {
+pub(super) fn server(url: &LockUrl, warnings: &mut Vec<String>) -> Result<Server, PostgresUrlError> {
     url.options(settings::ORIGINAL)?;
     let obeyed = "HOME USER PGUSER PGPASSWORD PGPASSFILE PGSSLROOTCERT";
     let variables = |name: &str| variable(name).filter(|_| obeyed.split(' ').any(|one| one == name));

@@ -17,7 +17,7 @@ use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::sql::keepalive;
 use crate::locks::sql::login::{self, LoginError};
-use crate::net::as_libpq::{self, Checked};
+use crate::net::as_libpq::{self, Checked, UnfitOption};
 use crate::net::{ClientFiles, Session, Stream, dial};
 
 /// How a client connects to one server and logs in.
@@ -35,7 +35,7 @@ pub struct Server {
 }
 
 impl Server {
-    pub(super) fn new(settings: &Settings, place: &Place, ttl: Duration) -> Result<Server, String> {
+    pub(super) fn new(settings: &Settings, place: &Place, ttl: Duration) -> Result<Server, UnfitOption> {
         let mut config = Config::new();
         config
             .user(&settings.user)
@@ -146,20 +146,19 @@ impl Server {
 
     async fn secure(&self, stream: Stream) -> io::Result<Stream> {
         let socket = stream.into_tcp().ok_or(ErrorKind::Unsupported)?;
-        let unfit = |why: String| io::Error::new(ErrorKind::InvalidData, why);
         let name = match ServerName::try_from(self.name.clone()) {
             Ok(name) => name,
             Err(_) if self.tls.mode < Mode::VerifyFull => socket.peer_addr()?.ip().into(),
-            Err(error) => return Err(unfit(error.to_string())),
+            Err(error) => return Err(io::Error::new(ErrorKind::InvalidData, error)),
         };
-        let config = tls_config(&self.tls).map_err(unfit)?;
+        let config = tls_config(&self.tls).map_err(|unfit| io::Error::new(ErrorKind::InvalidData, unfit))?;
         let tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
         Ok(Stream::tls(Session::open(socket, tls.into()).await?))
     }
 }
 
 /// Reads the files. A login does that each time, so that it gets renewed certificates.
-fn tls_config(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
+fn tls_config(tls: &Tls) -> Result<Arc<ClientConfig>, UnfitOption> {
     let checked = match tls.mode {
         Mode::VerifyFull => Checked::OriginAndName,
         Mode::VerifyCa => Checked::Origin,
@@ -170,7 +169,7 @@ fn tls_config(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
         pair: tls.pair.clone(),
         alpn: Some("postgresql"),
     };
-    as_libpq::config(&files, checked).map_err(|error| error.to_string())
+    as_libpq::config(&files, checked)
 }
 
 const AS_LIBPQ: &str =

@@ -19,6 +19,7 @@ use crate::locks::observer::{LockState, replica};
 use crate::locks::servers::{PATIENCE, within};
 use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, loses_numbers, lost};
 use crate::locks::{Number, Taken, Trouble};
+use crate::net::as_libpq::UnfitOption;
 
 /// One host of a lock's URL.
 #[derive(Clone)]
@@ -40,7 +41,7 @@ pub(super) struct Session {
 }
 
 impl Host {
-    pub(super) fn new(settings: &Settings, place: &Place, ttl: Duration) -> Result<Host, String> {
+    pub(super) fn new(settings: &Settings, place: &Place, ttl: Duration) -> Result<Host, UnfitOption> {
         let mut server = Server::new(settings, place, ttl)?;
         // These go before the settings of the server, the database and the role, and before the user's options.
         // A pooler that shares sessions refuses them.

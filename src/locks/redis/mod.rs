@@ -16,6 +16,7 @@ mod primary;
 mod redlock;
 mod settings;
 mod target;
+mod url_error;
 mod views;
 
 use std::hash::{BuildHasher, RandomState};
@@ -30,10 +31,11 @@ use self::redlock::Redlock;
 use self::settings::Risks;
 pub(crate) use self::target::sentinel_service;
 use self::target::{Kind, Target};
+pub(super) use self::url_error::RedisUrlError;
 use super::naming::Naming;
-use super::url::{Form, Url};
 use super::{LockClient, Number, Service, Taken, Trouble};
 use crate::base::{Moment, TokenFormat};
+use crate::endpoint::lock_url::{Form, LockUrl};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &[
@@ -110,7 +112,7 @@ fn hedge_delay(ttl: Duration) -> Duration {
 }
 
 impl RedisLock {
-    fn new(url: &Url, ttl: Duration) -> Result<RedisLock, String> {
+    fn new(url: &LockUrl, ttl: Duration) -> Result<RedisLock, RedisUrlError> {
         let target = Target::read(url, hedge_delay(ttl))?;
         Ok(RedisLock {
             servers: Servers::new(&target),

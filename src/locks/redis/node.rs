@@ -102,7 +102,7 @@ impl Node {
             tls.refresh();
             return Ok(Some(tls));
         }
-        let loaded = self.access.tls_for(&self.address).map_err(Trouble::Refused)?;
+        let loaded = self.access.tls_for(&self.address).map_err(Trouble::refused)?;
         Ok(loaded.map(|tls| self.tls.get_or_init(|| tls)))
     }
 

@@ -19,9 +19,10 @@ use super::primary::{Outcome, Primary, Question};
 use super::redlock::Redlock;
 use super::settings::Risks;
 use super::target::Target;
+use super::url_error::RedisUrlError;
 use super::{Servers, hedge_delay};
+use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::{LockState, Observer, replica};
-use crate::locks::url::Url;
 use crate::locks::warnings::warn;
 use crate::locks::{Doing, Number, OBSERVER_TTL, Trouble};
 use crate::wire::resp::Value;
@@ -49,7 +50,7 @@ enum Key {
 }
 
 impl RedisObserver {
-    pub(super) fn new(url: &Url) -> Result<RedisObserver, String> {
+    pub(super) fn new(url: &LockUrl) -> Result<RedisObserver, RedisUrlError> {
         Ok(RedisObserver {
             servers: Servers::new(&Target::read(url, hedge_delay(OBSERVER_TTL))?),
             service: HASHER.hash_one((&url.hosts, &url.database, &url.options)),

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::url_error::RedisUrlError;
 use crate::base::url::{Host, Parts, is_secret};
+use crate::endpoint::lock_url::{Form, LockUrl, name_in};
 use crate::endpoint::options::{Options, flag};
-use crate::locks::url::{Form, Url, name_and_port};
 use crate::locks::warnings::warn;
 use crate::locks::{named_file, variable};
 use crate::net::{ClientFiles, ClientTls};
@@ -58,9 +59,10 @@ pub(super) struct Login {
 }
 
 impl Target {
-    pub(super) fn read(url: &Url, hedge_delay: Duration) -> Result<Target, String> {
+    pub(super) fn read(url: &LockUrl, hedge_delay: Duration) -> Result<Target, RedisUrlError> {
         let scheme = Scheme::read(&url.scheme)?;
-        let (mut options, mut path) = (Options::new(&url.options), url.database.clone());
+        let mut options = Options::new(&url.options);
+        let mut path = url.database.clone();
         let master = master_name(&scheme, &mut path, &mut options)?;
         let hosts = hosts(url, master.is_some(), &mut options)?;
         let mut access = Access {
@@ -98,12 +100,14 @@ impl Target {
 /// Whether the Sentinels of a URL have TLS, their addresses, and their master's name. `None` if the URL says
 /// anything else.
 pub(crate) fn sentinel_service(parts: Parts<'_>) -> Option<(bool, Vec<String>, String)> {
-    let url = Url::with_options(parts, 26379, Form::Name).ok()?;
+    let url = LockUrl::with_options(parts, 26379, Form::Name).ok()?;
     let scheme = Scheme::read(&url.scheme).ok()?;
-    let (mut options, mut path) = (Options::new(&url.options), url.database.clone());
+    let mut options = Options::new(&url.options);
+    let mut path = url.database.clone();
     let master = master_name(&scheme, &mut path, &mut options).ok()??;
     let hosts = hosts(&url, true, &mut options).ok()?;
-    let says_no_more = database(&path, &mut options) == Ok(0) && options.0.is_empty() && url.name.is_empty();
+    let says_no_more =
+        database(&path, &mut options).ok()? == 0 && options.0.is_empty() && url.name.is_empty();
     says_no_more.then_some((scheme.has_tls, hosts, master))
 }
 
@@ -115,7 +119,7 @@ struct Scheme {
 }
 
 impl Scheme {
-    fn read(text: &str) -> Result<Scheme, String> {
+    fn read(text: &str) -> Result<Scheme, RedisUrlError> {
         let mut scheme = Scheme::default();
         for word in text.split(['+', '-']) {
             match word {
@@ -124,9 +128,9 @@ impl Scheme {
                 "sentinel" if !scheme.is_cluster => scheme.is_sentinel = true,
                 "cluster" if !scheme.is_sentinel => scheme.is_cluster = true,
                 _ => {
-                    return Err(format!(
-                        "{text}:// is not known; write redis://, redis+sentinel:// or redis+cluster://, and rediss for TLS"
-                    ));
+                    return Err(RedisUrlError::Scheme {
+                        text: text.to_owned(),
+                    });
                 }
             }
         }
@@ -135,7 +139,11 @@ impl Scheme {
 }
 
 /// Takes the name by which sentinels know the primary out of the path, the options, or the part after `#`.
-fn master_name(scheme: &Scheme, path: &mut String, options: &mut Options) -> Result<Option<String>, String> {
+fn master_name(
+    scheme: &Scheme,
+    path: &mut String,
+    options: &mut Options,
+) -> Result<Option<String>, RedisUrlError> {
     let mut names = Vec::new();
     if scheme.is_sentinel {
         let last = options.0.last_mut().filter(|one| !is_secret(&one.written_name));
@@ -154,74 +162,69 @@ fn master_name(scheme: &Scheme, path: &mut String, options: &mut Options) -> Res
     match &names[..] {
         [] if !scheme.is_sentinel => Ok(None),
         [name] if !scheme.is_cluster && !name.is_empty() && !name.contains(';') => Ok(names.pop()),
-        _ => Err("the URL must name the sentinels' master once, as redis+sentinel://HOST:PORT,HOST:PORT/MASTER_NAME/0".into()),
+        _ => Err(RedisUrlError::MasterName),
     }
 }
 
 /// go-redis names further hosts with `addr`.
-fn hosts(url: &Url, are_sentinels: bool, options: &mut Options) -> Result<Vec<String>, String> {
+fn hosts(url: &LockUrl, are_sentinels: bool, options: &mut Options) -> Result<Vec<String>, RedisUrlError> {
     let mut hosts = url.written.clone();
     for more in options.take("addr") {
         let host = Host::read(&more).filter(|host| !host.name.is_empty());
-        hosts.push(host.ok_or("the option addr must be HOST:PORT")?);
+        hosts.push(host.ok_or(RedisUrlError::Addr)?);
     }
     let is_odd = |letter: char| letter.is_whitespace() || "<>\\^|[]".contains(letter);
     if hosts.iter().any(|host| host.name.contains(is_odd)) {
-        return Err("a host of the URL is not the address of a Redis server".into());
+        return Err(RedisUrlError::Host);
     }
     let port = if are_sentinels { 26379 } else { 6379 };
     Ok(hosts.iter().map(|host| host.address(port)).collect())
 }
 
-fn kind_of(hosts: &[String], is_cluster: bool) -> Result<Kind, String> {
+fn kind_of(hosts: &[String], is_cluster: bool) -> Result<Kind, RedisUrlError> {
     match hosts.len() {
         _ if is_cluster => Ok(Kind::Cluster),
         1 => Ok(Kind::Single),
-        2 => Err(
-            "redis:// must name one server, or three or more; a majority of them must agree. Sentinels \
-                  need redis+sentinel://, and the nodes of a Cluster redis+cluster://"
-                .into(),
-        ),
-        count if (1..count).any(|at| hosts[..at].contains(&hosts[at])) => {
-            Err("redis:// names a server twice: each has one vote".into())
-        }
+        2 => Err(RedisUrlError::TwoServers),
+        count if (1..count).any(|at| hosts[..at].contains(&hosts[at])) => Err(RedisUrlError::ServerTwice),
         _ => Ok(Kind::Redlock),
     }
 }
 
 /// Clients disagree on whether the path or the option counts, so both must say the same.
-fn database(path: &str, options: &mut Options) -> Result<u32, String> {
+fn database(path: &str, options: &mut Options) -> Result<u32, RedisUrlError> {
     let mut all = options.take("db database");
     all.extend(Some(path.trim_end_matches('/').to_owned()).filter(|path| !path.is_empty()));
-    let mut numbers = all.iter().map(|text| text.parse()).collect::<Result<Vec<u32>, _>>().map_err(|_| {
-        "this URL must not name a lock, and after its host only the number of a database can stand, as in \
-         redis://HOST/2; --name or the key `lock` names the lock"
-    })?;
+    let mut numbers = all
+        .iter()
+        .map(|text| text.parse())
+        .collect::<Result<Vec<u32>, _>>()
+        .map_err(|_| RedisUrlError::Path)?;
     numbers.dedup();
     match numbers[..] {
         [] => Ok(0),
         [number] => Ok(number),
-        _ => Err("the URL names two databases; leave one out".into()),
+        _ => Err(RedisUrlError::TwoDatabases),
     }
 }
 
-fn layout(options: &mut Options) -> Result<Layout, String> {
+fn layout(options: &mut Options) -> Result<Layout, RedisUrlError> {
     let is_absent = options.find("redisson").is_none();
     match options.take_one("redisson")?.as_deref().and_then(flag) {
         Some(true) => Ok(Layout::Redisson),
         Some(false) => Ok(Layout::Plain),
         None if is_absent => Ok(Layout::Plain),
-        None => Err("the option redisson must be true or false".into()),
+        None => Err(RedisUrlError::Redisson),
     }
 }
 
-fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>, String> {
+fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>, RedisUrlError> {
     let is_off = |value: &str| {
         flag(value) == Some(false) || matches!(&*value.to_ascii_lowercase(), "none" | "cert_none")
     };
     let has_tls = match options.take_one("ssl tls")? {
         Some(value) if is_off(&value) && has_tls => {
-            return Err("the URL turns TLS on and off; leave one out".into());
+            return Err(RedisUrlError::TlsOnAndOff);
         }
         Some(value) => !is_off(&value),
         None => has_tls,
@@ -234,12 +237,14 @@ fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>
         );
     }
     let mut file = |name| options.take_one(name).map(|path| path.map(named_file));
-    let (ca, cert, key) = (file("sslcacerts")?, file("sslcertfile")?, file("sslkeyfile")?);
+    let ca = file("sslcacerts")?;
+    let cert = file("sslcertfile")?;
+    let key = file("sslkeyfile")?;
     if !has_tls && (ca.is_some() || cert.is_some() || key.is_some()) {
-        return Err("the URL has files for TLS, but no TLS; begin it with rediss".into());
+        return Err(RedisUrlError::FilesWithoutTls);
     }
     if cert.is_none() && key.is_some() {
-        return Err("ssl_keyfile needs ssl_certfile".into());
+        return Err(RedisUrlError::NoCertificate);
     }
     // One file can have both the certificate and its key.
     let pair = cert.map(|cert| (cert.clone(), key.unwrap_or(cert)));
@@ -249,7 +254,7 @@ fn tls_files(has_tls: bool, options: &mut Options) -> Result<Option<ClientFiles>
 /// A user and a password.
 type Given = (Option<String>, Option<String>);
 
-fn login_in_options(options: &mut Options, user: &str, password: &str) -> Result<Given, String> {
+fn login_in_options(options: &mut Options, user: &str, password: &str) -> Result<Given, RedisUrlError> {
     Ok((options.take_one(user)?, options.take_one(password)?))
 }
 
@@ -271,11 +276,11 @@ impl Access {
     /// other one if it asks.
     fn share_logins(
         &mut self,
-        url: &Url,
+        url: &LockUrl,
         scheme: &Scheme,
         own: Given,
         options: &mut Options,
-    ) -> Result<Access, String> {
+    ) -> Result<Access, RedisUrlError> {
         let in_url = (url.user.clone(), url.password());
         let of_sentinels = login_in_options(options, "sentinelusername sentineluser", "sentinelpassword")?;
         let (of_primary, of_sentinels) = match scheme.is_sentinel || own.1.is_none() {
@@ -309,18 +314,17 @@ impl Access {
         }
     }
 
-    pub(super) fn tls_for(&self, address: &str) -> Result<Option<ClientTls>, String> {
+    pub(super) fn tls_for(&self, address: &str) -> Result<Option<ClientTls>, RedisUrlError> {
         let Some(files) = self.tls.clone() else {
             return Ok(None);
         };
-        let tls = ClientTls::load(files, name_and_port(address)?.0);
-        tls.map(Some)
-            .map_err(|unfit| format!("TLS to Redis can't be set up: {unfit}"))
+        let tls = ClientTls::load(files, name_in(address)?);
+        tls.map(Some).map_err(|unfit| RedisUrlError::TlsFile { unfit })
     }
 }
 
 /// `options` are those that have not been taken.
-fn refuse_rest(options: &Options, url: &Url) -> Result<(), String> {
+fn refuse_rest(options: &Options, url: &LockUrl) -> Result<(), RedisUrlError> {
     let is_harmless = |name: &str| {
         let name = name.strip_prefix("sentinel").unwrap_or(name);
         HARMLESS.split(' ').any(|known| known == name)
@@ -331,14 +335,10 @@ fn refuse_rest(options: &Options, url: &Url) -> Result<(), String> {
     };
     // What follows a plain `&` in a password looks like an option.
     let mut before = url.options.iter().take_while(|(other, _)| other != name);
-    let shown = match before.any(|(other, _)| is_secret(other)) {
-        true => "after its password, in which & must be written %26".to_owned(),
-        false => format!("{name:?}"),
-    };
-    Err(format!(
-        "the URL has an unknown option {shown}; leave it out if it doesn't change the lock. The options are \
-             db, redisson, username, password, ssl_ca_certs, ssl_certfile, ssl_keyfile, sentinel_username and sentinel_password"
-    ))
+    Err(match before.any(|(other, _)| is_secret(other)) {
+        true => RedisUrlError::UnknownAfterPassword,
+        false => RedisUrlError::UnknownOption(name.clone()),
+    })
 }
 
 const PASSWORD: &str = "REDISCLI_AUTH";
@@ -357,12 +357,12 @@ const HARMLESS: &str = "timeout sockettimeout socketconnecttimeout socketkeepali
 
 #[cfg(test)]
 mod tests {
-    use super::{Duration, Kind, Target, Url};
-    use crate::locks::url::Form;
+    use super::{Duration, Kind, LockUrl, RedisUrlError, Target};
+    use crate::endpoint::lock_url::Form;
 
     /// The hosts, the database, and what the hosts are.
-    fn read(text: &str) -> Result<String, String> {
-        let url = Url::of_lock(text, Some("job"), (6379, Form::Name), &mut Vec::new())?;
+    fn read(text: &str) -> Result<String, RedisUrlError> {
+        let url = LockUrl::of_lock(text, Some("job"), (6379, Form::Name), &mut Vec::new())?;
         let target = Target::read(&url, Duration::ZERO)?;
         let kind = match &target.kind {
             Kind::Single => "single",
@@ -393,7 +393,7 @@ mod tests {
             ("redis-sentinel://a:1/2?sentinelMasterId=main", "a:1 2 main"),
             ("redis://a:1/2?master_name=main&addr=b:1", "a:1,b:1 2 main"),
         ] {
-            assert_eq!(read(text).as_deref(), Ok(meaning), "{text}");
+            assert_eq!(read(text).unwrap(), meaning, "{text}");
         }
     }
 
@@ -410,7 +410,7 @@ mod tests {
             ("redis+sentinel://h/a#b", "MASTER_NAME"),
             ("sentinel://a:1/0;sentinel://b:1/0", "MASTER_NAME"),
         ] {
-            let said = read(text).unwrap_err();
+            let said = read(text).unwrap_err().to_string();
             assert!(said.contains(words) && !said.contains("hidden"), "{text}: {said}");
         }
     }

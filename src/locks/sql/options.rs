@@ -1,8 +1,8 @@
 //! The options in the URL of a database, and what the variables of its clients may add to them.
 
 use crate::base::url::is_secret;
+use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::options::{Options, plain};
-use crate::locks::url::Url;
 
 /// Looks up a variable of the environment.
 pub(in crate::locks) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -16,9 +16,26 @@ pub(in crate::locks) struct Known {
     pub(in crate::locks) examples: &'static str,
 }
 
+/// Its text follows the place of the options, such as "the URL".
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UnknownOption {
+    #[error("has an unknown option {name:?}; leave it out. Among the options are lock, {examples}")]
+    Named { name: String, examples: &'static str },
+    /// After a password with a plain `&`, the name is a piece of that password.
+    #[error(
+        "has an unknown option after its password (write %26 for & in a password); leave it out. Among the \
+         options are lock, {examples}"
+    )]
+    AfterPassword { examples: &'static str },
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the port of the lock's server must be a number from 1 to 65535")]
+pub(crate) struct WrongPort;
+
 impl Known {
-    /// Refuses an unknown option. `source` is what the error calls the place of the options.
-    pub(in crate::locks) fn read(&self, all: &[(String, String)], source: &str) -> Result<Options, String> {
+    /// Refuses an unknown option.
+    pub(in crate::locks) fn read(&self, all: &[(String, String)]) -> Result<Options, UnknownOption> {
         for (at, (name, _)) in all.iter().enumerate() {
             let plain = plain(name);
             let fits = |word: &str| {
@@ -28,28 +45,27 @@ impl Known {
             if self.used.split(' ').chain(self.ignored.split(' ')).any(fits) {
                 continue;
             }
-            // After a password with a plain `&`, the name is a piece of that password.
-            let which = match all[..at].iter().any(|(name, _)| is_secret(name)) {
-                true => "after its password (write %26 for & in a password)".to_owned(),
-                false => format!("{name:?}"),
-            };
-            return Err(format!(
-                "{source} has an unknown option {which}; leave it out. Among the options are lock, {}",
-                self.examples
-            ));
+            let examples = self.examples;
+            return Err(match all[..at].iter().any(|(name, _)| is_secret(name)) {
+                true => UnknownOption::AfterPassword { examples },
+                false => UnknownOption::Named {
+                    name: name.clone(),
+                    examples,
+                },
+            });
         }
         Ok(Options::new(all))
     }
 }
 
 /// Whether every version accepts the URL. Then its server and its checks of certificates must stay as they are.
-pub(in crate::locks) fn is_original(url: &Url, schemes: &[&str], options: [&str; 2]) -> bool {
+pub(in crate::locks) fn is_original(url: &LockUrl, schemes: &[&str], options: [&'static str; 2]) -> bool {
     is_fixed(url) && schemes.contains(&&*url.scheme) && url.options(options).is_ok()
 }
 
 /// Whether the URL alone says where the lock is. Otherwise variables and files complete it, as for the
 /// database's own clients.
-pub(in crate::locks) fn is_fixed(url: &Url) -> bool {
+pub(in crate::locks) fn is_fixed(url: &LockUrl) -> bool {
     let is_named = |name: &str| !name.is_empty() && socket_in(name).is_none();
     !url.is_named_apart && url.written.iter().any(|host| is_named(&host.name))
 }
@@ -69,7 +85,7 @@ pub(in crate::locks) fn not_obeyed(source: &str, instead: &str, form: &str) -> S
     )
 }
 
-pub(in crate::locks) fn port(text: &str) -> Result<u16, String> {
+pub(in crate::locks) fn port(text: &str) -> Result<u16, WrongPort> {
     let port = text.trim().parse().ok().filter(|port| *port != 0);
-    port.ok_or_else(|| "the port of the lock's server must be a number from 1 to 65535".into())
+    port.ok_or(WrongPort)
 }

@@ -14,7 +14,7 @@ use super::link::Link;
 use super::listing::{Listing, complete};
 use super::queue::split;
 use super::session::{Pace, Session, Sessions};
-use super::{Ensemble, PATHS, is_node_name};
+use super::{Ensemble, ZookeeperUrlError, is_node_name};
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::servers::{PATIENCE, within};
 use crate::locks::succession::{Record, Succession};
@@ -75,11 +75,9 @@ impl ZookeeperElection {
         ensemble: Ensemble,
         name: &str,
         identity: Identity,
-    ) -> Result<ZookeeperElection, String> {
+    ) -> Result<ZookeeperElection, ZookeeperUrlError> {
         if !name.trim_matches('/').split('/').all(is_node_name) {
-            return Err(format!(
-                "an election in ZooKeeper is a path, as /app/leader; {PATHS}"
-            ));
+            return Err(ZookeeperUrlError::ElectionPath);
         }
         Ok(ZookeeperElection {
             path: ensemble.path_of(name),

@@ -30,10 +30,10 @@ use self::lock::ZookeeperLock;
 use self::observer::ZookeeperObserver;
 use super::barrier::Barrier;
 use super::naming::Naming;
-use super::url::{Form, Url};
 use super::warnings::warn;
 use super::{Service, Trouble};
 use crate::base::TokenFormat;
+use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
 
 pub(super) const SERVICE: Service = Service {
     schemes: &["zookeeper"],
@@ -66,20 +66,31 @@ struct Ensemble {
     root: String,
 }
 
+/// What can be wrong with a URL of ZooKeeper.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ZookeeperUrlError {
+    #[error("an election in ZooKeeper is a path, as /app/leader; {PATHS}")]
+    ElectionPath,
+    #[error("a URL of ZooKeeper begins with zookeeper://; TLS and SASL are not supported")]
+    Scheme,
+    #[error("{unknown}; a URL of ZooKeeper has no options, so leave it out")]
+    Option { unknown: LockUrlError },
+    #[error("the path in ZooKeeper's URL is a chroot, as /app; {PATHS}")]
+    Chroot,
+}
+
 impl Ensemble {
-    fn of(url: &Url) -> Result<Ensemble, String> {
+    fn of(url: &LockUrl) -> Result<Ensemble, ZookeeperUrlError> {
         if url.scheme != "zookeeper" {
-            return Err("a URL of ZooKeeper begins with zookeeper://; TLS and SASL are not supported".into());
+            return Err(ZookeeperUrlError::Scheme);
         }
         url.options([])
-            .map_err(|unknown| format!("{unknown}; a URL of ZooKeeper has no options, so leave it out"))?;
+            .map_err(|unknown| ZookeeperUrlError::Option { unknown })?;
         let root = match url.database.trim_matches('/') {
             "" => String::new(),
             root if root.split('/').all(is_node_name) => format!("/{root}"),
             _ => {
-                return Err(format!(
-                    "the path in ZooKeeper's URL is a chroot, as /app; {PATHS}"
-                ));
+                return Err(ZookeeperUrlError::Chroot);
             }
         };
         Ok(Ensemble {
@@ -105,7 +116,7 @@ impl Ensemble {
     }
 }
 
-fn login_of(url: &Url) -> Option<Vec<u8>> {
+fn login_of(url: &LockUrl) -> Option<Vec<u8>> {
     match (&url.user, url.password()) {
         (Some(user), Some(password)) => return Some(format!("{user}:{password}").into_bytes()),
         (None, Some(_)) => {

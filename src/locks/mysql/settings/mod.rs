@@ -1,16 +1,19 @@
 //! What a URL of MySQL or MariaDB means: that of a driver such as Connector/J, PyMySQL, mysql2 or Prisma.
 //! `~/.my.cnf` and the variables of the `mysql` program complete it.
 
+mod error;
+
 use std::path::Path;
 use std::time::Duration;
 
+pub(crate) use self::error::MysqlUrlError;
 use super::SERVICE;
+use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::options::{Options, flag};
 use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::password::{self, Account};
 use crate::locks::sql::LOGIN_MAX;
 use crate::locks::sql::options::{self, Known, Variables, not_obeyed};
-use crate::locks::url::Url;
 
 /// It has no `Debug`, because that would show the password.
 pub(super) struct Settings {
@@ -33,7 +36,7 @@ pub(super) enum Place {
 
 /// Where the settings come from.
 struct Sources<'a> {
-    url: &'a Url,
+    url: &'a LockUrl,
     options: Options,
     variables: Variables<'a>,
     my_cnf: String,
@@ -42,13 +45,13 @@ struct Sources<'a> {
 
 impl Settings {
     pub(super) fn read(
-        url: &Url,
+        url: &LockUrl,
         variables: Variables<'_>,
         warnings: &mut Vec<String>,
-    ) -> Result<Settings, String> {
+    ) -> Result<Settings, MysqlUrlError> {
         let sources = Sources {
             url,
-            options: KNOWN.read(&url.options, "the lock's URL")?,
+            options: KNOWN.read(&url.options).map_err(MysqlUrlError::UnknownOption)?,
             variables,
             my_cnf: password::private(&password::at_home(".my.cnf", variables), warnings).unwrap_or_default(),
             is_original: options::is_original(url, &["mysql", "mariadb"], ORIGINAL),
@@ -60,8 +63,7 @@ impl Settings {
             .or_else(|| sources.filed("user"));
         let password = url.password().or_else(|| option("password passwd"));
         Ok(Settings {
-            database: database
-                .ok_or("the lock's URL lacks the database, as mysql://me@db/app?lock=nightly")?,
+            database: database.ok_or(MysqlUrlError::NoDatabase)?,
             places: sources.places()?,
             user: user
                 .or_else(|| variables("USER"))
@@ -87,7 +89,7 @@ impl Sources<'_> {
         self.filed(key).or_else(|| (self.variables)(variable))
     }
 
-    fn places(&self) -> Result<Vec<Place>, String> {
+    fn places(&self) -> Result<Vec<Place>, MysqlUrlError> {
         if let Some(path) = self.options.get(SOCKET) {
             return Ok(vec![Place::Socket(path.trim_matches(['(', ')']).to_owned())]);
         }
@@ -95,7 +97,7 @@ impl Sources<'_> {
             .filed_or("port", "MYSQL_TCP_PORT")
             .filter(|_| !options::is_fixed(self.url));
         let usual = self.options.get("port").or(usual.as_deref());
-        let place = |name: &str, port: Option<u16>| -> Result<Place, String> {
+        let place = |name: &str, port: Option<u16>| -> Result<Place, MysqlUrlError> {
             let path = name.starts_with('/').then(|| name.to_owned());
             if let Some(path) = path.or_else(|| options::socket_in(name)) {
                 return Ok(Place::Socket(path));
@@ -140,7 +142,7 @@ impl Sources<'_> {
         Some(not_obeyed(&source, "at port 3306", &form))
     }
 
-    fn login_max(&self) -> Result<Duration, String> {
+    fn login_max(&self) -> Result<Duration, MysqlUrlError> {
         // Drivers for Java and JavaScript write `connectTimeout`, and count in milliseconds.
         let in_milliseconds = self.url.options.iter().any(|(name, _)| name == "connectTimeout");
         let unit = Duration::from_millis(if in_milliseconds { 1 } else { 1000 });
@@ -153,7 +155,7 @@ impl Sources<'_> {
         self.options.get(names).map(str::to_owned).or_else(filed)
     }
 
-    fn tls(&self) -> Result<Tls, String> {
+    fn tls(&self) -> Result<Tls, MysqlUrlError> {
         let file = |names, key| self.for_tls(names, key).map(password::named_file);
         let authorities = file("sslca sslrootcert serversslcert", "ssl-ca");
         let (authorities, pair) = match (file("sslcert", "ssl-cert"), file("sslkey", "ssl-key")) {
@@ -161,7 +163,7 @@ impl Sources<'_> {
             (None, None) => (authorities, None),
             // Prisma's name for the authority.
             (certificate @ Some(_), None) if authorities.is_none() => (certificate, None),
-            _ => return Err("a client's certificate needs both ssl-cert and ssl-key".into()),
+            _ => return Err(MysqlUrlError::HalfPair),
         };
         let mode = match self.mode(authorities.is_some())? {
             Some(mode) if mode >= Mode::Require && self.is_original => Mode::VerifyFull,
@@ -172,19 +174,18 @@ impl Sources<'_> {
         };
         let used = authorities.iter().filter(|_| mode >= Mode::VerifyCa);
         for path in used.chain(pair.iter().flat_map(|(certificate, key)| [certificate, key])) {
-            std::fs::File::open(path)
-                .map_err(|error| format!("a file for TLS: {}: {error}", path.display()))?;
+            std::fs::File::open(path).map_err(|error| MysqlUrlError::TlsFile {
+                path: path.clone(),
+                error,
+            })?;
         }
         Ok(Tls::new(mode, authorities, pair))
     }
 
-    fn mode(&self, has_authorities: bool) -> Result<Option<Mode>, String> {
-        let is = |names, value| Ok::<_, String>(self.options.flag(names)? == Some(value));
-        self.options.demand(
-            "sslaccept",
-            "strict acceptinvalidcerts",
-            "sslaccept must be strict or accept_invalid_certs",
-        )?;
+    fn mode(&self, has_authorities: bool) -> Result<Option<Mode>, MysqlUrlError> {
+        let is = |names, value| Ok::<_, MysqlUrlError>(self.options.flag(names)? == Some(value));
+        self.options
+            .demand("sslaccept", "strict acceptinvalidcerts", MysqlUrlError::SslAccept)?;
         let accept = self.options.get("sslaccept");
         let said = self.options.get("sslmode").or(self.options.get("ssl tls"));
         let said = said
@@ -211,7 +212,7 @@ impl Sources<'_> {
     }
 }
 
-fn mode_of(word: &str) -> Result<Mode, String> {
+fn mode_of(word: &str) -> Result<Mode, MysqlUrlError> {
     // mysql2 takes JSON.
     let as_flag = match &*word.replace([' ', '"'], "") {
         "{rejectUnauthorized:false}" => return Ok(Mode::Require),
@@ -222,8 +223,8 @@ fn mode_of(word: &str) -> Result<Mode, String> {
     let mode = mode.or_else(|| Mode::read(word));
     // The JSON may have a key in it.
     let shown = if word.starts_with('{') { "{…}" } else { word };
-    mode.ok_or_else(|| {
-        format!("ssl-mode={shown} is unknown; use DISABLED, PREFERRED, REQUIRED or VERIFY_IDENTITY")
+    mode.ok_or_else(|| MysqlUrlError::UnknownMode {
+        shown: shown.to_owned(),
     })
 }
 

@@ -1,17 +1,17 @@
 //! Tests of which server and checks a URL stands for.
 
-use super::{Place, SERVICE, Settings};
+use super::{MysqlUrlError, Place, SERVICE, Settings};
+use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::tls::Mode;
-use crate::locks::url::Url;
 
-fn read(text: &str, name: Option<&str>) -> Result<Settings, String> {
+fn read(text: &str, name: Option<&str>) -> Result<Settings, MysqlUrlError> {
     let all = [
         ("HOME", "/nonexistent"),
         ("MYSQL_TCP_PORT", "7"),
         ("MYSQL_HOST", "g"),
     ];
     let variables = |name: &str| Some(all.iter().find(|one| one.0 == name)?.1.to_owned());
-    let url = Url::of_lock(text, name, (SERVICE.port, SERVICE.form), &mut Vec::new())?;
+    let url = LockUrl::of_lock(text, name, (SERVICE.port, SERVICE.form), &mut Vec::new())?;
     Settings::read(&url, &variables, &mut Vec::new())
 }
 
@@ -36,7 +36,7 @@ fn variables_complete_only_a_url_with_a_name_apart_or_without_a_host() {
 
 #[test]
 fn localhost_means_tcp_and_an_unused_socket_gets_a_warning() {
-    let url = Url::of_lock(
+    let url = LockUrl::of_lock(
         "mysql2://me@localhost/db",
         Some("x"),
         (SERVICE.port, SERVICE.form),

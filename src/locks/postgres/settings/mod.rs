@@ -1,6 +1,7 @@
 //! What a URL of PostgreSQL means: that of libpq, or of a driver such as pgjdbc, psycopg, pgx or Prisma. A
 //! service file and libpq's variables complete it.
 
+mod error;
 mod tls;
 mod words;
 
@@ -9,15 +10,16 @@ use std::time::Duration;
 
 use tokio_postgres::config::ChannelBinding;
 
+pub(crate) use self::error::PostgresUrlError;
 use self::words::{ALWAYS, DEMANDS, KNOWN, UNLESS_FIXED, UNLESS_ORIGINAL};
 use super::SERVICE;
 use crate::base::url::Host;
+use crate::endpoint::lock_url::{LockUrl, Whose};
 use crate::endpoint::options::{Options, plain};
 use crate::endpoint::tls::Tls;
 use crate::locks::password::{self, Account};
 use crate::locks::sql::LOGIN_MAX;
 use crate::locks::sql::options::{self, Variables, not_obeyed};
-use crate::locks::url::Url;
 
 /// It has no `Debug`, because that would show the passwords.
 pub(super) struct Settings {
@@ -49,7 +51,7 @@ pub(super) struct Place {
 
 /// Where the settings come from.
 struct Sources<'a> {
-    url: &'a Url,
+    url: &'a LockUrl,
     options: Options,
     variables: Variables<'a>,
     is_fixed: bool,
@@ -58,10 +60,10 @@ struct Sources<'a> {
 
 impl Settings {
     pub(super) fn read(
-        url: &Url,
+        url: &LockUrl,
         variables: Variables<'_>,
         warnings: &mut Vec<String>,
-    ) -> Result<Settings, String> {
+    ) -> Result<Settings, PostgresUrlError> {
         let sources = Sources::gather(url, variables)?;
         sources.refuse_what_is_impossible()?;
         let options = &sources.options;
@@ -95,15 +97,17 @@ impl Settings {
 
 impl<'a> Sources<'a> {
     /// As in libpq, an option goes before the rest of the URL, then comes the service file, then a variable.
-    fn gather(url: &'a Url, variables: Variables<'a>) -> Result<Sources<'a>, String> {
+    fn gather(url: &'a LockUrl, variables: Variables<'a>) -> Result<Sources<'a>, PostgresUrlError> {
         let is_fixed = options::is_fixed(url);
         let is_original = options::is_original(url, &["postgres", "postgresql"], ORIGINAL);
-        let mut options = KNOWN.read(&url.options, "the lock's URL")?;
+        let mut options = KNOWN
+            .read(&url.options)
+            .map_err(PostgresUrlError::UnknownOption)?;
         // pg8000 names the socket itself.
         if let Some(socket) = options.get("unixsock").map(str::to_owned) {
             let (folder, port) = socket
                 .rsplit_once("/.s.PGSQL.")
-                .ok_or("unix_sock must be FOLDER/.s.PGSQL.PORT")?;
+                .ok_or(PostgresUrlError::SocketPath)?;
             options.complete("host", Some(folder.to_owned()));
             options.complete("port", Some(port.to_owned()));
         }
@@ -136,42 +140,43 @@ impl<'a> Sources<'a> {
         })
     }
 
-    fn refuse_what_is_impossible(&self) -> Result<(), String> {
+    fn refuse_what_is_impossible(&self) -> Result<(), PostgresUrlError> {
         DEMANDS
-            .iter()
-            .try_for_each(|(name, right, why)| self.options.demand(name, right, why.to_string()))
+            .into_iter()
+            .try_for_each(|(name, right, why)| self.options.demand(name, right, why.into()))
     }
 
-    fn user(&self) -> Result<String, String> {
-        let (said, own) = ((self.variables)("USER"), || Some(Account::own()?.name));
+    fn user(&self) -> Result<String, PostgresUrlError> {
+        let said = (self.variables)("USER");
+        let own = || Some(Account::own()?.name);
         let user = match self.options.get("user") {
             Some(user) => Some(user.to_owned()),
             // Without a database in the URL, the user's name says where the lock is.
             None if self.is_fixed => said.or_else(own),
             None => own().or(said),
         };
-        let lock = if self.url.is_of_store { "" } else { "?lock=nightly" };
-        let whose = self.url.whose();
-        user.ok_or_else(|| format!("{whose} URL lacks the user, as postgres://me@db/app{lock}"))
+        user.ok_or(match self.url.whose() {
+            Whose::Lock => PostgresUrlError::NoUserOfLock,
+            Whose::Store => PostgresUrlError::NoUserOfStore,
+        })
     }
 
-    fn places(&self) -> Result<Vec<Place>, String> {
+    fn places(&self) -> Result<Vec<Place>, PostgresUrlError> {
         let list = |name| {
             self.options
                 .get(name)
                 .map_or(Vec::new(), |all| all.split(',').collect())
         };
         let whose = self.url.whose();
-        let (addresses, ports) = (list("hostaddr"), list("port"));
+        let addresses = list("hostaddr");
+        let ports = list("port");
         // SQLAlchemy repeats the option for each host.
         let each = self.options.each("host").filter(|all| !all.is_empty());
         let hosts: Vec<&str> = each.flat_map(|all| all.split(',')).collect();
         let count = hosts.len().max(addresses.len()).max(1);
         let fits = |length: usize| length == 0 || length == count;
         if !fits(hosts.len()) || !fits(addresses.len()) || !(fits(ports.len()) || ports.len() == 1) {
-            return Err(format!(
-                "{whose} hosts, addresses and ports must be lists of the same length"
-            ));
+            return Err(PostgresUrlError::UnevenLists { whose });
         }
         let nth = |all: &[&str], at: usize| all.get(at).copied().unwrap_or_default().to_owned();
         let port = |at| nth(&ports, if ports.len() == 1 { 0 } else { at });
@@ -237,9 +242,9 @@ impl<'a> Sources<'a> {
 }
 
 impl Place {
-    /// Host, address and port may be empty. `whose` is from [`Url::whose`].
-    fn new(host: &str, address: &str, port: &str, whose: &str) -> Result<Place, String> {
-        let wrong = || format!("{whose} host must be a name, an IP address, or the folder of a socket");
+    /// Host, address and port may be empty.
+    fn new(host: &str, address: &str, port: &str, whose: Whose) -> Result<Place, PostgresUrlError> {
+        let wrong = || PostgresUrlError::Host { whose };
         let usual = Some(port).filter(|port| !port.is_empty());
         let usual = usual.map_or(Ok(SERVICE.port), options::port)?;
         let host = match (host, address) {
@@ -274,7 +279,7 @@ impl Place {
 }
 
 /// The hosts before the URL's path, as the options `host` and `port` would have them.
-fn hosts_and_ports(url: &Url, options: &Options) -> (String, String) {
+fn hosts_and_ports(url: &LockUrl, options: &Options) -> (String, String) {
     let name = |host: &Host| options::socket_in(&host.name).unwrap_or_else(|| host.name.clone());
     let port = |host: &Host| host.port.map(|port| port.to_string()).unwrap_or_default();
     let hosts: Vec<String> = url.written.iter().map(name).collect();
@@ -293,7 +298,7 @@ fn usual_socket_folder() -> &'static str {
 }
 
 /// The options of a service in the first of libpq's service files that has it.
-fn in_service_file(service: &str, variables: Variables<'_>) -> Result<Options, String> {
+fn in_service_file(service: &str, variables: Variables<'_>) -> Result<Options, PostgresUrlError> {
     let own = variables("PGSERVICEFILE").map(PathBuf::from);
     let own = own.unwrap_or_else(|| password::at_home(".pg_service.conf", variables));
     let folder = variables("PGSYSCONFDIR").unwrap_or_else(|| "/etc/postgresql-common".into());
@@ -304,19 +309,26 @@ fn in_service_file(service: &str, variables: Variables<'_>) -> Result<Options, S
             .map(str::trim)
             .filter(|line| !line.is_empty() && !line.starts_with('#'));
         if lines.any(|line| line == format!("[{service}]")) {
-            let wrong = |why: &str| format!("{}, service {service}: {why}", path.display());
+            let service = service.to_owned();
             let mut pairs = Vec::new();
             for line in lines.take_while(|line| !line.starts_with('[')) {
-                let pair = line.split_once('=');
-                let (name, value) = pair.ok_or_else(|| wrong("a line is not NAME=VALUE"))?;
+                let Some((name, value)) = line.split_once('=') else {
+                    return Err(PostgresUrlError::ServiceLine { path, service });
+                };
                 pairs.push((name.to_owned(), value.to_owned()));
             }
-            return KNOWN.read(&pairs, "it").map_err(|why| wrong(&why));
+            return KNOWN
+                .read(&pairs)
+                .map_err(|unknown| PostgresUrlError::ServiceOption {
+                    path,
+                    service,
+                    unknown,
+                });
         }
     }
-    Err(format!(
-        "no service file has the service {service:?}; name the file in PGSERVICEFILE"
-    ))
+    Err(PostgresUrlError::NoService {
+        service: service.to_owned(),
+    })
 }
 
 /// Takes the search path out of the options for the server. It would move the table of the numbers, and

@@ -1,18 +1,18 @@
 //! Tests of which server, database and checks a URL stands for.
 
-use super::{SERVICE, Settings, without_search_path};
+use super::{PostgresUrlError, SERVICE, Settings, without_search_path};
+use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::tls::Mode;
-use crate::locks::url::Url;
 
 /// The settings and the warnings, with variables such as `PGPORT=1 PGUSER=me`.
-fn read(text: &str, name: Option<&str>, variables: &str) -> Result<(Settings, String), String> {
+fn read(text: &str, name: Option<&str>, variables: &str) -> Result<(Settings, String), PostgresUrlError> {
     let all = format!("{variables} HOME=/nonexistent");
     let variables = |name: &str| {
         all.split(' ')
             .find_map(|one| Some(one.strip_prefix(name)?.strip_prefix('=')?.into()))
     };
     let mut warnings = Vec::new();
-    let url = Url::of_lock(text, name, (SERVICE.port, SERVICE.form), &mut warnings)?;
+    let url = LockUrl::of_lock(text, name, (SERVICE.port, SERVICE.form), &mut warnings)?;
     Ok((
         Settings::read(&url, &variables, &mut warnings)?,
         warnings.join("\n"),
@@ -139,7 +139,7 @@ fn what_cannot_be_obeyed_is_refused() {
         let error = read(&format!("postgres://me@h/db?{options}"), Some("x"), "")
             .err()
             .unwrap();
-        assert!(error.contains(words), "{options}: {error}");
+        assert!(error.to_string().contains(words), "{options}: {error}");
     }
 }
 

@@ -4,14 +4,14 @@ use std::path::PathBuf;
 
 use tokio_postgres::config::ChannelBinding;
 
-use super::Sources;
+use super::{PostgresUrlError, Sources};
 use crate::endpoint::options::{flag, plain};
 use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::password;
 use crate::net::as_libpq;
 
 impl Sources<'_> {
-    pub(super) fn tls(&self, warnings: &mut Vec<String>) -> Result<Tls, String> {
+    pub(super) fn tls(&self, warnings: &mut Vec<String>) -> Result<Tls, PostgresUrlError> {
         let root = self.options.get("sslrootcert");
         let is_system = root == Some("system") || self.has_factory("DefaultJavaSSLFactory");
         let usual = || self.usual_file("root.crt").filter(|_| !self.is_original);
@@ -31,7 +31,7 @@ impl Sources<'_> {
             mode => mode.unwrap_or(Mode::Prefer),
         };
         if mode < Mode::Require && self.options.get("sslnegotiation") == Some("direct") {
-            return Err("sslnegotiation=direct needs sslmode=require or a stricter mode".into());
+            return Err(PostgresUrlError::DirectWithoutTls);
         }
         let pair = if mode == Mode::Disable {
             None
@@ -41,7 +41,7 @@ impl Sources<'_> {
         Ok(Tls::new(mode, authorities, pair))
     }
 
-    fn mode(&self) -> Result<Option<Mode>, String> {
+    fn mode(&self) -> Result<Option<Mode>, PostgresUrlError> {
         let is_mode = self.is_in_url("sslmode") || self.options.get("ssl").is_none();
         let names = if is_mode { "sslmode" } else { "ssl" };
         let Some(word) = self.options.get(names) else {
@@ -53,12 +53,15 @@ impl Sources<'_> {
             Some(false) => Some(Mode::Disable),
             None => Mode::read(word),
         };
-        let unknown = format!("{names}={word} is unknown; use disable, prefer, require or verify-full");
+        let unknown = PostgresUrlError::UnknownMode {
+            names,
+            word: word.to_owned(),
+        };
         mode.map(Some).ok_or(unknown)
     }
 
     /// The client's certificate and key. Files that the URL doesn't name may be meant for other programs.
-    fn pair(&self, warnings: &mut Vec<String>) -> Result<Option<(PathBuf, PathBuf)>, String> {
+    fn pair(&self, warnings: &mut Vec<String>) -> Result<Option<(PathBuf, PathBuf)>, PostgresUrlError> {
         let file = |option, usual| {
             self.options
                 .get(option)
@@ -68,16 +71,14 @@ impl Sources<'_> {
         let Some(certificate) = file("sslcert", "postgresql.crt") else {
             return Ok(None);
         };
-        let no_key =
-            "sslcert is the client's certificate and needs sslkey; the server's authority is sslrootcert";
         let pair = file("sslkey", "postgresql.key")
-            .map(|key| (certificate, key))
-            .ok_or(no_key.to_owned());
-        match pair.and_then(|pair| {
-            as_libpq::check_pair(&pair)
-                .map(|()| pair)
-                .map_err(|error| error.to_string())
-        }) {
+            .ok_or(PostgresUrlError::NoKey)
+            .and_then(|key| {
+                let pair = (certificate, key);
+                as_libpq::check_pair(&pair)?;
+                Ok(pair)
+            });
+        match pair {
             Ok(pair) => Ok(Some(pair)),
             Err(why) if self.is_in_url("sslcert") => Err(why),
             Err(why) => {
@@ -101,14 +102,14 @@ impl Sources<'_> {
             .is_some_and(|factory| factory.ends_with(class))
     }
 
-    pub(super) fn binding(&self) -> Result<ChannelBinding, String> {
+    pub(super) fn binding(&self) -> Result<ChannelBinding, PostgresUrlError> {
         match self.options.get("channelbinding") {
             // Binding fails behind a proxy that ends TLS, and these URLs work there.
             None if self.is_original => Ok(ChannelBinding::Disable),
             Some("disable") => Ok(ChannelBinding::Disable),
             None | Some("prefer") => Ok(ChannelBinding::Prefer),
             Some("require") => Ok(ChannelBinding::Require),
-            Some(_) => Err("channel_binding must be disable, prefer or require".into()),
+            Some(_) => Err(PostgresUrlError::ChannelBinding),
         }
     }
 }

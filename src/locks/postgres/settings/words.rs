@@ -1,5 +1,6 @@
 //! The options of PostgreSQL's drivers by their plain names, and libpq's variables.
 
+use super::error::Unsupported;
 use crate::locks::sql::options::Known;
 
 /// Options, and the variables that complete them.
@@ -33,65 +34,37 @@ pub(super) const UNLESS_FIXED: [(&str, &str); 4] = [
 ];
 
 /// Options, the values that they may have, and the error for other values.
-pub(super) const DEMANDS: [(&str, &str, &str); 12] = [
+pub(super) const DEMANDS: [(&str, &str, Unsupported); 12] = [
     (
         "targetsessionattrs",
         "any readwrite primary preferstandby",
-        ON_PRIMARY,
+        Unsupported::Standby,
     ),
     (
         "targetservertype",
         "any primary master preferprimary prefersecondary preferslave",
-        ON_PRIMARY,
+        Unsupported::Standby,
     ),
-    (
-        "pgbouncer",
-        "false",
-        "a lock needs a session of its own; use the URL of PostgreSQL itself, without pgbouncer=true",
-    ),
-    (
-        "gssencmode",
-        "disable allow prefer",
-        "gssencmode=require is not supported; use sslmode=verify-full",
-    ),
-    (
-        "sslnegotiation",
-        "postgres direct",
-        "sslnegotiation must be postgres or direct",
-    ),
-    (
-        "sslaccept",
-        "strict acceptinvalidcerts",
-        "sslaccept must be strict or accept_invalid_certs",
-    ),
+    ("pgbouncer", "false", Unsupported::Pooler),
+    ("gssencmode", "disable allow prefer", Unsupported::GssEncryption),
+    ("sslnegotiation", "postgres direct", Unsupported::SslNegotiation),
+    ("sslaccept", "strict acceptinvalidcerts", Unsupported::SslAccept),
     (
         "sslfactory",
         "org.postgresql.ssl.nonvalidatingfactory org.postgresql.ssl.defaultjavasslfactory \
         org.postgresql.ssl.libpqfactory",
-        "this sslfactory is not supported; use sslmode and sslrootcert",
+        Unsupported::SslFactory,
     ),
     (
         "sslminprotocolversion",
         "tlsv1 tlsv1.1 tlsv1.2",
-        "ssl_min_protocol_version can be TLSv1.2 at most; set it on the server",
+        Unsupported::TlsVersion,
     ),
-    ("sslcrl", "", NO_LISTS),
-    ("sslcrldir", "", NO_LISTS),
-    (
-        "requireauth",
-        "",
-        "require_auth and PGREQUIREAUTH are not supported; channel_binding=require demands SCRAM",
-    ),
-    (
-        "requirepeer",
-        "",
-        "requirepeer and PGREQUIREPEER are not supported; leave them out",
-    ),
+    ("sslcrl", "", Unsupported::RevocationList),
+    ("sslcrldir", "", Unsupported::RevocationList),
+    ("requireauth", "", Unsupported::RequireAuth),
+    ("requirepeer", "", Unsupported::RequirePeer),
 ];
-const ON_PRIMARY: &str =
-    "locks are on the primary; use target_session_attrs=primary or targetServerType=primary";
-const NO_LISTS: &str =
-    "lists of revoked certificates (sslcrl, sslcrldir, PGSSLCRL) are not supported; leave them out";
 
 pub(super) const KNOWN: Known = Known {
     used: "host hostaddr port dbname database user password passfile service options applicationname \

@@ -1,24 +1,24 @@
 //! Tests of what a lock's URL means.
 
-use super::{Form, Url, name_and_port};
+use super::{Form, LockUrl, LockUrlError, name_in};
 use crate::base::percent::encoded;
 
-fn named(text: &str, name: Option<&str>) -> Result<(Url, String), String> {
+fn named(text: &str, name: Option<&str>) -> Result<(LockUrl, String), LockUrlError> {
     let form = match text.contains("postgres") {
         true => Form::Database,
         false => Form::Name,
     };
     let mut warnings = Vec::new();
-    let url = Url::of_lock(text, name, (7, form), &mut warnings)?;
+    let url = LockUrl::of_lock(text, name, (7, form), &mut warnings)?;
     Ok((url, warnings.join("\n")))
 }
 
-fn read(text: &str) -> Url {
+fn read(text: &str) -> LockUrl {
     named(text, None).unwrap().0
 }
 
 fn error(text: &str, name: Option<&str>) -> String {
-    named(text, name).err().expect(text)
+    named(text, name).err().expect(text).to_string()
 }
 
 #[test]
@@ -27,7 +27,7 @@ fn a_url_is_split_into_its_parts() {
     assert_eq!(url.hosts, ["10.0.0.1:7", "b:1", "[::1]:7", "[::1]:2"]);
     assert_eq!((&*url.scheme, &*url.name), ("etcd", "jobs/nightly one"));
     assert_eq!((&url.user, url.password()), (&None, None));
-    assert_eq!(name_and_port(&url.hosts[3]), Ok(("::1", 2)));
+    assert_eq!(name_in(&url.hosts[3]).unwrap(), "::1");
     for (written, password) in [
         ("p%40ss", "p@ss"),
         ("%20a b", " a b"),
@@ -47,7 +47,7 @@ fn the_url_of_a_database_names_the_lock_in_an_option() {
     let url = read("postgres://me@db/app?sslmode=require&lock=a%26b@c");
     assert_eq!((&*url.database, &*url.name), ("app", "a&b@c"));
     assert_eq!(url.options(["x", "sslmode"]), Ok([None, Some("require")]));
-    assert!(url.options(["x"]).unwrap_err().contains("sslmode"));
+    assert!(url.options(["x"]).unwrap_err().to_string().contains("sslmode"));
     for wrong in ["postgres://db/app", "postgres://db/app?lock=", "postgres://db"] {
         assert!(error(wrong, None).contains("?lock=nightly"), "{wrong}");
     }

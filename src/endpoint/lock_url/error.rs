@@ -1,0 +1,71 @@
+//! What can be wrong with the URL of any lock service.
+
+use std::fmt;
+
+/// No variant shows a password.
+#[derive(PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum LockUrlError {
+    #[error("a lock must be a URL, as etcd://10.0.0.1:2379/nightly")]
+    NoUrl,
+    #[error("the lock's URL lacks a right HOST or HOST:PORT; in a password, write %2F for /")]
+    NoHost,
+    #[error(
+        "the URL must have a namespace after the //, as kubernetes://default/nightly, and no host, port or login; \
+         the API server and the credentials come from the service account, or from ?kubeconfig=FILE"
+    )]
+    NoNamespace,
+    #[error("the URL lacks the lock's name; give it as {scheme}://HOST/nightly, or with --name nightly")]
+    NoNameAfterHost { scheme: String },
+    #[error("the URL lacks the lock's name; give it as {scheme}://NAMESPACE/nightly, or with --name nightly")]
+    NoNameAfterNamespace { scheme: String },
+    #[error("the URL lacks the lock's name; give it as the option ?lock=nightly, or with --name nightly")]
+    NoNameInOptions,
+    #[error("--name is empty")]
+    EmptyName,
+    #[error("--name and the option lock both name the lock; leave one out")]
+    NamedTwice,
+    #[error("the lock's URL has the option lock twice")]
+    LockOptionTwice,
+    #[error("this URL must not name a lock; the key `lock` does that")]
+    NameInService,
+    #[error("the number after the host can be a database or part of the lock's name. {APART}")]
+    NumberInPath,
+    #[error("the lock's URL has an @ after its host; {ENCODE}")]
+    LateLogin,
+    #[error("the lock's URL has a password inside another part; write its options as ?NAME=VALUE&NAME=VALUE")]
+    MisplacedPassword,
+    #[error("the lock's password is wrongly written; {ENCODE}")]
+    PasswordEncoding,
+    #[error("a % in a lock's URL must be followed by two hex digits, as %2F")]
+    PercentEncoding,
+    #[error("a lock's name must be UTF-8 text")]
+    NoUtf8,
+    #[error("{whose} URL can't have the option {key:?}")]
+    TakesNoOptions { whose: Whose, key: String },
+    #[error("{whose} URL has an unknown option {key:?}; the options are {}", known.join(", "))]
+    UnknownOption {
+        whose: Whose,
+        key: String,
+        known: Vec<&'static str>,
+    },
+}
+
+/// What a URL stands for. It is shown as the words before "URL" or "host".
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Whose {
+    Lock,
+    Store,
+}
+
+impl fmt::Display for Whose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Whose::Lock => "the lock's",
+            Whose::Store => "the",
+        })
+    }
+}
+
+pub(super) const ENCODE: &str = "in a password, write %2F for /, %40 for @ and %25 for %";
+pub(super) const APART: &str = "To leave no doubt, give the service's URL to --lock and the lock's name to --name, as \
+    --lock redis://HOST/2 --name nightly. If that is another lock, change all its holders at once";

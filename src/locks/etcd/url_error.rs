@@ -1,0 +1,28 @@
+//! What can be wrong with a URL of etcd.
+
+use std::io;
+
+use crate::endpoint::lock_url::LockUrlError;
+
+/// No variant shows a password.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EtcdUrlError {
+    #[error(transparent)]
+    Url(#[from] LockUrlError),
+    #[error("a URL of etcd begins with etcd://, or with etcds:// for TLS")]
+    Scheme,
+    #[error(
+        "this URL of etcd must not name a lock, nor have another path; make the path a part of the lock's name"
+    )]
+    Path,
+    #[error("the options cacert, cert and key are for TLS; write etcds://")]
+    FilesWithoutTls,
+    #[error("the options cert and key need each other; give both")]
+    HalfPair,
+    #[error("{place}: {path}: {error}")]
+    TlsFile {
+        place: String,
+        path: String,
+        error: io::Error,
+    },
+}

@@ -1,0 +1,31 @@
+//! What can be wrong with a URL of MySQL or MariaDB.
+
+use std::io;
+use std::path::PathBuf;
+
+use crate::endpoint::lock_url::LockUrlError;
+use crate::endpoint::options::OptionError;
+use crate::locks::sql::options::{UnknownOption, WrongPort};
+
+/// No variant shows a password.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MysqlUrlError {
+    #[error(transparent)]
+    Url(#[from] LockUrlError),
+    #[error(transparent)]
+    Option(#[from] OptionError),
+    #[error("the lock's URL {0}")]
+    UnknownOption(UnknownOption),
+    #[error(transparent)]
+    Port(#[from] WrongPort),
+    #[error("the lock's URL lacks the database, as mysql://me@db/app?lock=nightly")]
+    NoDatabase,
+    #[error("a client's certificate needs both ssl-cert and ssl-key")]
+    HalfPair,
+    #[error("sslaccept must be strict or accept_invalid_certs")]
+    SslAccept,
+    #[error("ssl-mode={shown} is unknown; use DISABLED, PREFERRED, REQUIRED or VERIFY_IDENTITY")]
+    UnknownMode { shown: String },
+    #[error("a file for TLS: {path}: {error}")]
+    TlsFile { path: PathBuf, error: io::Error },
+}

@@ -1,0 +1,78 @@
+//! What can be wrong with a URL of PostgreSQL.
+
+use std::path::PathBuf;
+
+use crate::endpoint::lock_url::{LockUrlError, Whose};
+use crate::endpoint::options::OptionError;
+use crate::locks::sql::options::{UnknownOption, WrongPort};
+use crate::net::as_libpq::UnfitOption;
+
+/// No variant shows a password.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PostgresUrlError {
+    #[error(transparent)]
+    Url(#[from] LockUrlError),
+    #[error(transparent)]
+    Option(#[from] OptionError),
+    #[error("the lock's URL {0}")]
+    UnknownOption(UnknownOption),
+    #[error(transparent)]
+    Port(#[from] WrongPort),
+    #[error("unix_sock must be FOLDER/.s.PGSQL.PORT")]
+    SocketPath,
+    #[error(transparent)]
+    Unsupported(#[from] Unsupported),
+    #[error("the lock's URL lacks the user, as postgres://me@db/app?lock=nightly")]
+    NoUserOfLock,
+    #[error("the URL lacks the user, as postgres://me@db/app")]
+    NoUserOfStore,
+    #[error("{whose} hosts, addresses and ports must be lists of the same length")]
+    UnevenLists { whose: Whose },
+    #[error("{whose} host must be a name, an IP address, or the folder of a socket")]
+    Host { whose: Whose },
+    #[error("{path}, service {service}: a line is not NAME=VALUE")]
+    ServiceLine { path: PathBuf, service: String },
+    #[error("{path}, service {service}: it {unknown}")]
+    ServiceOption {
+        path: PathBuf,
+        service: String,
+        unknown: UnknownOption,
+    },
+    #[error("no service file has the service {service:?}; name the file in PGSERVICEFILE")]
+    NoService { service: String },
+    #[error("sslnegotiation=direct needs sslmode=require or a stricter mode")]
+    DirectWithoutTls,
+    #[error("{names}={word} is unknown; use disable, prefer, require or verify-full")]
+    UnknownMode { names: &'static str, word: String },
+    #[error("sslcert is the client's certificate and needs sslkey; the server's authority is sslrootcert")]
+    NoKey,
+    #[error("channel_binding must be disable, prefer or require")]
+    ChannelBinding,
+    #[error(transparent)]
+    TlsFile(#[from] UnfitOption),
+}
+
+/// An option asks for something that a lock's session can't do.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Unsupported {
+    #[error("locks are on the primary; use target_session_attrs=primary or targetServerType=primary")]
+    Standby,
+    #[error("lists of revoked certificates (sslcrl, sslcrldir, PGSSLCRL) are not supported; leave them out")]
+    RevocationList,
+    #[error("a lock needs a session of its own; use the URL of PostgreSQL itself, without pgbouncer=true")]
+    Pooler,
+    #[error("gssencmode=require is not supported; use sslmode=verify-full")]
+    GssEncryption,
+    #[error("sslnegotiation must be postgres or direct")]
+    SslNegotiation,
+    #[error("sslaccept must be strict or accept_invalid_certs")]
+    SslAccept,
+    #[error("this sslfactory is not supported; use sslmode and sslrootcert")]
+    SslFactory,
+    #[error("ssl_min_protocol_version can be TLSv1.2 at most; set it on the server")]
+    TlsVersion,
+    #[error("require_auth and PGREQUIREAUTH are not supported; channel_binding=require demands SCRAM")]
+    RequireAuth,
+    #[error("requirepeer and PGREQUIREPEER are not supported; leave them out")]
+    RequirePeer,
+}
