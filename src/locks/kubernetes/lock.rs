@@ -13,7 +13,7 @@ use super::api::Api;
 use super::record::{NUMBER_KEY, Record};
 use super::term::rule::Habit;
 use super::url_error::KubernetesUrlError;
-use super::waiting::{Waiting, seems_renewed};
+use super::waiting::{Waiting, patience, seems_renewed};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::endpoint::lock_url::LockUrl;
@@ -89,7 +89,10 @@ impl LeaseLock {
                         .into(),
                 ));
             }
-            let look = self.waiting.look(found.as_ref(), boot_now(), self.ttl);
+            let usual = found
+                .as_ref()
+                .map_or(self.ttl, |record| patience(record, SystemTime::now(), self.ttl));
+            let look = self.waiting.look(found.as_ref(), boot_now(), usual);
             let is_renewed = found
                 .as_ref()
                 .is_some_and(|record| seems_renewed(record, SystemTime::now(), self.ttl));

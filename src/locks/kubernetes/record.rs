@@ -62,6 +62,11 @@ impl Record {
         self.uid == other.uid && self.spec == other.spec
     }
 
+    /// Whether `acquireTime` is the only time. Apache Pekko renews such a Lease by writing it anew.
+    pub(super) fn has_only_acquire_time(&self) -> bool {
+        self.spec.renew_time.is_empty() && !self.spec.acquire_time.is_empty()
+    }
+
     /// For how long a renewal counts. `None` if the holder doesn't say.
     pub(super) fn duration(&self) -> Option<Duration> {
         let seconds = u32::try_from(self.spec.lease_duration_seconds).ok()?;

@@ -58,14 +58,43 @@ impl Waiting {
 
 /// Whether the holder's own clock says that it has just renewed. That is enough to give up, but not to take.
 pub(super) fn seems_renewed(record: &Record, now: SystemTime, usual: Duration) -> bool {
-    let renewed = chrono::DateTime::parse_from_rfc3339(&record.spec.renew_time);
-    // A time far ahead must not keep a dead holder alive.
-    let apart = renewed.map(|at| {
-        now.duration_since(at.into())
-            .unwrap_or_else(|ahead| ahead.duration())
-    });
-    record.holder().is_some() && apart.is_ok_and(|apart| apart < record.duration().unwrap_or(usual))
+    let duration = record
+        .duration()
+        .unwrap_or_else(|| usual.max(default_of_elector(record)));
+    record.holder().is_some() && age(record, now).is_some_and(|age| age < duration)
 }
+
+/// How long a contender with this ttl waits for a holder that names no duration.
+pub(super) fn patience(record: &Record, now: SystemTime, ttl: Duration) -> Duration {
+    let left = default_of_elector(record).saturating_sub(age(record, now).unwrap_or_default());
+    left.max(ttl)
+}
+
+/// The duration that the holder's library uses without writing it. Zero if that is not known.
+fn default_of_elector(record: &Record) -> Duration {
+    if record.has_only_acquire_time() {
+        PEKKO_TIMEOUT
+    } else {
+        Duration::ZERO
+    }
+}
+
+/// How far the holder's time of its last renewal is from `now`.
+fn age(record: &Record, now: SystemTime) -> Option<Duration> {
+    let time = match record.has_only_acquire_time() {
+        true => &record.spec.acquire_time,
+        false => &record.spec.renew_time,
+    };
+    let renewed = chrono::DateTime::parse_from_rfc3339(time).ok()?;
+    // A time far ahead must not keep a dead holder alive.
+    Some(
+        now.duration_since(renewed.into())
+            .unwrap_or_else(|ahead| ahead.duration()),
+    )
+}
+
+/// The default `heartbeat-timeout` of Apache Pekko. It renews only every 12 s, so a short ttl would take its Lease.
+const PEKKO_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[cfg(test)]
 mod tests {

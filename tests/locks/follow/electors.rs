@@ -70,6 +70,12 @@ const HABITS: &[Habit] = &[
         outlasts_gap: false,
     },
     Habit {
+        name: "pekko",
+        take: stamp_alone,
+        renew: stamp_alone,
+        outlasts_gap: false,
+    },
+    Habit {
         name: "timeless",
         take: |spec| spec["acquireTime"] = Value::Null,
         renew: |_| {},
@@ -79,6 +85,14 @@ const HABITS: &[Habit] = &[
 
 fn stamp(spec: &mut Value) {
     spec["acquireTime"] = spec["renewTime"].clone();
+}
+
+/// Leaves only the identity and a new `acquireTime`.
+fn stamp_alone(spec: &mut Value) {
+    stamp(spec);
+    for field in ["renewTime", "leaseDurationSeconds", "leaseTransitions"] {
+        spec[field] = Value::Null;
+    }
 }
 
 fn count(spec: &mut Value) {

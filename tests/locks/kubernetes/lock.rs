@@ -24,6 +24,7 @@ pub const ALL: &[Scenario] = &[
         "a try sees the renewal of a holder with a wrong clock",
         wrong_clock,
     ),
+    ("Pekko keeps its Lease between two heartbeats", pekko),
     ("several Leases, and --at-least", several),
 ];
 
@@ -159,6 +160,22 @@ fn wrong_clock(cluster: &Kubernetes) {
         cluster.put_lease(name, &next);
         assert_eq!(job.ended().code(), Some(75));
     }
+}
+
+fn pekko(cluster: &Kubernetes) {
+    let url = cluster.url("pekko");
+    let heartbeat = |seconds_ago| {
+        let time = chrono::Utc::now() - Duration::from_secs(seconds_ago);
+        let time = time.format("%FT%T%.6fZ").to_string();
+        cluster.put_lease(
+            "pekko",
+            &json!({ "holderIdentity": "app@node", "acquireTime": time }),
+        )
+    };
+    heartbeat(11);
+    assert_ends(hold(&url, &["--ttl", "4s", "--try"], "true"), 75, &[]);
+    assert_ends(hold(&url, &["--ttl", "4s", "--wait", "6s"], "true"), 75, &[]);
+    assert!(heartbeat(121) < number_of(&url, &["--ttl", "10s", "--try"]));
 }
 
 fn several(cluster: &Kubernetes) {

@@ -12,7 +12,9 @@ use crate::locks::kubernetes::record::Record;
 pub(in crate::locks::kubernetes) fn has_ended(earlier: &Record, later: &Record) -> bool {
     let acquired = &earlier.spec.acquire_time;
     // A new time means nothing if the holder writes one at each renewal.
-    let outlasts_renewals = !acquired.is_empty() && !is_near(acquired, &earlier.spec.renew_time);
+    let is_rewritten = is_near(acquired, &earlier.spec.renew_time)
+        || earlier.has_only_acquire_time() && later.has_only_acquire_time();
+    let outlasts_renewals = !acquired.is_empty() && !is_rewritten;
     !has_same_holder(earlier, later) || outlasts_renewals && !is_near(acquired, &later.spec.acquire_time)
 }
 
