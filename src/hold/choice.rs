@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use super::presented::encoded;
 use super::{Options, Stop};
 use crate::decide::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
-use crate::locks::{self, Election, Identity, IdentityError, Lock, OpenError, Rank};
+use crate::locks::{self, Contender, Election, Identity, IdentityError, OpenError, Rank};
 
 /// One lock, as the arguments name it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -21,7 +21,7 @@ pub(crate) struct Wanted {
 
 /// One lock, ready to be taken.
 pub(super) struct Chosen {
-    pub(super) lock: Box<dyn Lock>,
+    pub(super) lock: Box<dyn Contender>,
     /// The name that the gate gets.
     pub(super) name: Option<String>,
     /// For messages: `the lock`, and its name if there are several.

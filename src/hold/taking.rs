@@ -9,13 +9,14 @@ use super::choice::Chosen;
 use super::say::say;
 use super::signals::Signals;
 use super::{BUSY, Options, RETRY, Stop};
-use crate::locks::{Doing, Lock, Taken, Trouble};
+use crate::locks::{Doing, Lock, Number, Obstacle, Progress, Taken, Trouble};
 
 /// Why `hold` has not got a lock.
 pub(super) enum NotTaken {
+    /// The service has just shown another holder.
     Busy,
-    /// The time of `--wait` is over.
-    NotInTime,
+    /// The time of `--wait` is over, and this was in the way last.
+    NotInTime(Obstacle),
     Stopped(Stop),
 }
 
@@ -27,15 +28,18 @@ pub(super) async fn take(
     signals: &mut Signals,
 ) -> Result<Taken, NotTaken> {
     let Chosen { lock, shown, .. } = chosen;
-    let (wait, began) = (!options.once, Instant::now());
+    let wait = !options.once;
+    let began = Instant::now();
+    let progress = Progress::default();
     let taking = async {
         loop {
-            match lock.take(wait).await {
+            match lock.take_noting(wait, &progress).await {
                 Err(Trouble::Away(reason) | Trouble::Lost(reason)) if wait => {
                     match options.locks.len() {
                         1 => say!("the lock service doesn't answer; trying again: {reason}"),
                         _ => say!("the service of {shown} doesn't answer; trying again: {reason}"),
                     }
+                    progress.note(Obstacle::Trouble(Trouble::Away(reason)));
                     sleep(RETRY).await;
                 }
                 // The service may be electing a leader. Else all machines would skip this run of a job.
@@ -50,12 +54,23 @@ pub(super) async fn take(
         .wait
         .unwrap_or(Duration::MAX)
         .saturating_sub(waits_since.elapsed());
+    let over = async {
+        sleep(left).await;
+        if options.parties.is_none() {
+            // The next answer may give the lock, or show its holder.
+            let _or_stuck = timeout(ANSWER_MAX, progress.settled()).await;
+        }
+    };
+    // If the call is dropped, `give_up` returns what it has got.
     tokio::select! {
-        taken = timeout(left, taking) => match taken {
-            Ok(Ok(taken)) => taken.ok_or(NotTaken::Busy),
-            Ok(Err(trouble)) => Err(NotTaken::Stopped(Stop::failed(format!("{shown} can't be taken: {trouble}")))),
-            Err(_late) => Err(NotTaken::NotInTime),
+        taken = taking => match taken {
+            Ok(taken) => taken.ok_or(NotTaken::Busy),
+            Err(trouble) => Err(NotTaken::Stopped(Stop::failed(format!("{shown} can't be taken: {trouble}")))),
         },
+        () = over => Err(match progress.obstacle() {
+            Obstacle::Holder if progress.age() < FRESH_MAX => NotTaken::Busy,
+            obstacle => NotTaken::NotInTime(obstacle),
+        }),
         signal = signals.ending() => {
             Err(NotTaken::Stopped(Stop::by_signal(signal, &format!("while hold waited for {shown}"))))
         }
@@ -75,26 +90,47 @@ pub(super) async fn give_up(asked: &mut [Chosen]) {
 }
 
 impl NotTaken {
-    /// Asks the service whether another process has the lock. If the service doesn't answer, that is the reason.
+    /// Users ignore the exit code for a busy lock, so it needs the service's word that another process has it.
     pub(super) async fn explain(self, chosen: &mut Chosen, options: &Options) -> Stop {
         let Chosen { lock, shown, .. } = chosen;
-        let is_late = match self {
+        let holder = match self {
             NotTaken::Stopped(stop) => return stop,
-            NotTaken::Busy => false,
-            NotTaken::NotInTime => true,
+            _ if options.parties.is_some() => {
+                return Stop::new(BUSY, "not all parties have reached the barrier");
+            }
+            // The number is only for the message.
+            NotTaken::Busy => Ok(within(ANSWER_MAX, lock.holder()).await.unwrap_or(None)),
+            // A waiter that has heard of no change may have lost the service.
+            NotTaken::NotInTime(Obstacle::Holder) => {
+                within(ANSWER_MAX, lock.holder()).await.map_err(Obstacle::Trouble)
+            }
+            // A service that takes no writes may still show a holder.
+            NotTaken::NotInTime(cause @ (Obstacle::NoAnswer | Obstacle::Trouble(_)))
+                if lock.is_holder_proof() =>
+            {
+                match within(ANSWER_MAX, Box::pin(other_holder(&mut **lock))).await {
+                    Ok(Some(number)) => Ok(Some(number)),
+                    Err(trouble) if cause == Obstacle::NoAnswer => Err(Obstacle::Trouble(trouble)),
+                    Ok(None) | Err(_) => Err(cause),
+                }
+            }
+            NotTaken::NotInTime(cause) => Err(cause),
         };
-        if options.parties.is_some() {
-            return Stop::new(BUSY, "not all parties have reached the barrier");
-        }
-        match within(ANSWER_MAX, lock.holder()).await {
+        match holder {
             Ok(Some(number)) => Stop::new(
                 BUSY,
                 format!("another process has {shown}; its number is {number}"),
             ),
-            Err(trouble) if is_late => Stop::failed(format!("{shown} can't be taken: {trouble}")),
-            Ok(None) | Err(_) => Stop::new(BUSY, format!("another process has {shown}")),
+            Ok(None) => Stop::new(BUSY, format!("another process has {shown}")),
+            Err(cause) => Stop::failed(format!("{shown} can't be taken: {cause}")),
         }
     }
+}
+
+/// A request that seemed to fail may have taken the lock. So only after a release is the holder another process.
+async fn other_holder(lock: &mut dyn Lock) -> Result<Option<Number>, Trouble> {
+    lock.release().await?;
+    lock.holder().await
 }
 
 /// Releases the locks at the same time, so that a silent service delays no other. A lock for whose index
@@ -153,3 +189,5 @@ const TRY_FOR: Duration = Duration::from_secs(3);
 /// A release may need a new connection with TLS and a login: four round trips, of a second each if it is far.
 const RELEASE_MAX: Duration = Duration::from_secs(6);
 const ANSWER_MAX: Duration = Duration::from_secs(3);
+/// For so long, an answer that has shown a holder needs no second question.
+const FRESH_MAX: Duration = Duration::from_secs(2);

@@ -6,6 +6,7 @@
 //! party of an earlier round has a lower one. The round is over when no member's place is left. Surplus
 //! parties wait for the next round.
 
+use super::obstacle::Progress;
 use super::{LockClient, Number, Taken, Trouble};
 use crate::base::Moment;
 
@@ -73,7 +74,7 @@ impl<C: BarrierClient> Barrier<C> {
 }
 
 impl<C: BarrierClient> LockClient for Barrier<C> {
-    async fn take(&mut self, _wait: bool) -> Result<Option<Taken>, Trouble> {
+    async fn take(&mut self, _wait: bool, _: &Progress) -> Result<Option<Taken>, Trouble> {
         loop {
             let (place, asked_at) = self.client.place().await?;
             let seen = self.client.look().await?;

@@ -14,6 +14,7 @@ use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 
 use super::observer::{LockState, Observer};
+use super::obstacle::{Obstacle, Progress};
 use super::{Doing, LockClient, Number, Taken, Trouble};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
@@ -169,15 +170,19 @@ impl Leadership {
 }
 
 impl LockClient for Leadership {
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+    /// The command prints a number only if this machine leads.
+    const IS_HOLDER_PROOF: bool = false;
+
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
         loop {
             let asked_at = boot_now();
             self.number = self.ask(None).await?;
             match self.number {
                 Some(number) => return Ok(Some(Taken { number, asked_at })),
-                None if wait => sleep(self.ttl / 10).await,
+                None if wait => progress.note(Obstacle::Holder),
                 None => return Ok(None),
             }
+            sleep(self.ttl / 10).await;
         }
     }
 

@@ -16,6 +16,7 @@ mod lease;
 mod mysql;
 mod naming;
 mod observer;
+mod obstacle;
 mod open_error;
 pub(crate) mod password;
 mod postgres;
@@ -40,6 +41,7 @@ pub(crate) use self::mysql::Facts as MysqlFacts;
 use self::naming::Naming;
 pub(crate) use self::naming::Rank;
 pub use self::observer::{Changes, LockState, Observer};
+pub(crate) use self::obstacle::{Contender, Obstacle, Progress};
 pub(crate) use self::open_error::OpenError;
 pub(crate) use self::password::named_file;
 pub use self::postgres::Server as PostgresServer;
@@ -89,7 +91,10 @@ pub type Doing<'a, T> = Pin<Box<dyn Future<Output = Result<T, Trouble>> + 'a>>;
 
 /// What the file of a service implements. Each function does what its namesake in [`Lock`] promises.
 trait LockClient {
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble>;
+    /// See [`Contender::is_holder_proof`].
+    const IS_HOLDER_PROOF: bool = true;
+
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble>;
 
     async fn keep(&mut self) -> Result<Moment, Trouble>;
 
@@ -112,7 +117,7 @@ trait LockClient {
 
 impl<C: LockClient> Lock for C {
     fn take(&mut self, wait: bool) -> Doing<'_, Option<Taken>> {
-        Box::pin(LockClient::take(self, wait))
+        Box::pin(async move { LockClient::take(self, wait, &Progress::default()).await })
     }
 
     fn keep(&mut self) -> Doing<'_, Moment> {
@@ -244,14 +249,14 @@ struct Service {
 }
 
 /// Opens a lock with a lease of this length. It adds warnings that the user should see.
-type Open = fn(&LockUrl, Duration, &mut Vec<String>) -> Result<Box<dyn Lock>, OpenError>;
+type Open = fn(&LockUrl, Duration, &mut Vec<String>) -> Result<Box<dyn Contender>, OpenError>;
 
 /// Makes a client that only reads.
 type Observe = fn(&LockUrl) -> Result<Box<dyn Observer>, OpenError>;
 /// Makes a client that reads the election of this URL.
 type Follow = fn(&LockUrl, Identity) -> Result<Box<dyn Election>, OpenError>;
 /// Opens a barrier for this number of parties.
-type OpenBarrier = fn(&LockUrl, usize, Duration) -> Result<Box<dyn Lock>, OpenError>;
+type OpenBarrier = fn(&LockUrl, usize, Duration) -> Result<Box<dyn Contender>, OpenError>;
 
 /// All lock services that have URLs.
 const SERVICES: [&Service; 7] = [
@@ -270,7 +275,7 @@ const SERVICES: [&Service; 7] = [
 /// What is wrong with the URL, and what would be right.
 pub fn open(url: &str, ttl: Duration) -> Result<(Box<dyn Lock>, Vec<String>), String> {
     open_named(url, None, None, ttl, ttl)
-        .map(|opened| (opened.lock, opened.warnings))
+        .map(|opened| (opened.lock as Box<dyn Lock>, opened.warnings))
         .map_err(|error| error.to_string())
 }
 
@@ -285,13 +290,13 @@ pub fn open_barrier(
     ttl: Duration,
 ) -> Result<(Box<dyn Lock>, Vec<String>), String> {
     open_named(url, None, Some(parties), ttl, ttl)
-        .map(|opened| (opened.lock, opened.warnings))
+        .map(|opened| (opened.lock as Box<dyn Lock>, opened.warnings))
         .map_err(|error| error.to_string())
 }
 
 /// A lock or a barrier that is not taken yet.
 pub(crate) struct Opened {
-    pub(crate) lock: Box<dyn Lock>,
+    pub(crate) lock: Box<dyn Contender>,
     pub(crate) warnings: Vec<String>,
     /// The name under which an [`Observer`] of the same service finds the holder. It finds no barrier.
     pub(crate) name: Option<String>,

@@ -126,9 +126,18 @@ fn refusals_and_risks_are_told_with_their_cure() {
                 .await
         });
     };
+    let held = format!("{url}/held");
+    let mut holder = Job::start(&["--lock", &held, "--ttl", "10m"]);
+    let number = holder.token();
     set_alarm(AlarmAction::Activate);
-    assert_says(&["--lock", &job, "--wait", "3s"], 75, "disarm the alarm");
+    assert_says(&["--lock", &job, "--wait", "3s"], 125, "disarm the alarm");
+    assert_says(
+        &["--lock", &held, "--wait", "2s"],
+        75,
+        &format!("its number is {number}"),
+    );
     set_alarm(AlarmAction::Deactivate);
+    holder.finish();
 
     etcd.require_login();
     assert_says(&["--lock", &job], 125, "set ETCDCTL_USER");

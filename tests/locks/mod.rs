@@ -1,6 +1,7 @@
 //! `fencegate hold` with real lock services.
 
 mod at_least;
+mod busy;
 mod catch;
 mod certificates;
 mod clusters;

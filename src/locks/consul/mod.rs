@@ -19,13 +19,14 @@ use std::time::Duration;
 
 use hyper::StatusCode;
 use serde_json::{Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::agents::{Agent, Agents};
 use self::entry::{Entry, LOCK_FLAGS, index_of, path_of};
 use self::observer::ConsulObserver;
 pub(super) use self::url_error::ConsulUrlError;
 use super::naming::Naming;
+use super::obstacle::{Obstacle, Progress};
 use super::servers::PATIENCE;
 use super::warnings::warn;
 use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner};
@@ -67,6 +68,14 @@ struct Renewal {
     /// The key after the renewal, and Consul's index then.
     entry: Entry,
     index: u64,
+}
+
+/// The end of one try.
+enum Outcome {
+    Taken(Number),
+    Busy,
+    /// The key is free, but the lock delay of the last holder is not over.
+    Delayed,
 }
 
 impl ConsulLock {
@@ -160,9 +169,8 @@ impl ConsulLock {
         self.agents.ask("PUT", &path, &owner()).await.map(drop)
     }
 
-    /// Takes a key that was free when it was read as `before`. `None`: another client was faster, or the lock
-    /// delay of the last holder is not over.
-    async fn acquire(&mut self, session: &str, mut before: Entry) -> Result<Option<Number>, Trouble> {
+    /// Takes a key that was free when it was read as `before`.
+    async fn acquire(&mut self, session: &str, mut before: Entry) -> Result<Outcome, Trouble> {
         self.may_hold = true;
         loop {
             if before.is_semaphore() {
@@ -174,13 +182,19 @@ impl ConsulLock {
             self.write("acquire", session).await?;
             let entry = self.read().await?;
             if entry.session != session {
-                return Ok(None);
+                // A client that was faster has changed the key, even if it has released it since.
+                let is_untouched = entry.session.is_empty() && entry.modified == before.modified;
+                return Ok(if is_untouched {
+                    Outcome::Delayed
+                } else {
+                    Outcome::Busy
+                });
             }
             let number = entry.number;
             let number =
                 number.ok_or_else(|| Trouble::Refused("Consul shows no number for the key".into()))?;
             if entry.has_new_number(&before) {
-                return Ok(Some(number));
+                return Ok(Outcome::Taken(number));
             }
             // With `cas`, a late request can't delete a successor's key.
             let path = format!("{}?cas={}", self.key, entry.modified);
@@ -201,7 +215,8 @@ impl ConsulLock {
 }
 
 impl LockClient for ConsulLock {
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+        let began = Instant::now();
         loop {
             let session = self.session().await?;
             let mut renewal = self.renew(&session).await?;
@@ -209,17 +224,31 @@ impl LockClient for ConsulLock {
                 self.session = None;
                 continue;
             };
-            if (renewal.entry.session.is_empty() || renewal.entry.session == session)
-                && let Some(number) = self.acquire(&session, std::mem::take(&mut renewal.entry)).await?
-            {
-                if boot_now().since(asked_at) > self.ttl / 3 {
-                    asked_at = self.keep().await?;
-                }
-                return Ok(Some(Taken { number, asked_at }));
+            let is_free = renewal.entry.session.is_empty() || renewal.entry.session == session;
+            if is_free && progress.obstacle() == Obstacle::Holder {
+                progress.note(Obstacle::NoAnswer);
             }
-            if !wait {
-                self.release().await?;
-                return Ok(None);
+            let outcome = match is_free {
+                true => self.acquire(&session, std::mem::take(&mut renewal.entry)).await?,
+                false => Outcome::Busy,
+            };
+            match outcome {
+                Outcome::Taken(number) => {
+                    if boot_now().since(asked_at) > self.ttl / 3 {
+                        asked_at = self.keep().await?;
+                    }
+                    return Ok(Some(Taken { number, asked_at }));
+                }
+                Outcome::Busy if wait => progress.note(Obstacle::Holder),
+                Outcome::Busy => return self.release().await.map(|()| None),
+                // A try waits too, or no machine would run the job.
+                Outcome::Delayed => {
+                    warn("the last holder's session has ended; the lock is taken after Consul's lock delay");
+                    progress.note(Obstacle::LockDelay);
+                    if !wait && began.elapsed() > 2 * LOCK_DELAY_MAX {
+                        return Err(progress.trouble());
+                    }
+                }
             }
             self.wait_for_change(&renewal).await;
         }

@@ -29,6 +29,7 @@ use self::cluster::Cluster;
 pub(super) use self::url_error::EtcdUrlError;
 use super::barrier::Barrier;
 use super::naming::Naming;
+use super::obstacle::{Obstacle, Progress};
 use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner, random_id};
 use crate::base::clock::boot_now;
 use crate::base::{Moment, TokenFormat};
@@ -232,7 +233,7 @@ impl EtcdLock {
 }
 
 impl LockClient for EtcdLock {
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
         loop {
             let place = self.hold_place().await?;
             let next_older = GetOptions::new()
@@ -245,6 +246,7 @@ impl LockClient for EtcdLock {
                 TxnOp::get(&*self.prefix, Some(next_older)),
             ];
             let (revision, [own, older]) = self.cluster.read(gets).await?;
+            progress.note(Obstacle::NoAnswer);
             if created(&own) != Some(place.number) {
                 // The lease has run out.
                 self.forget();
@@ -253,6 +255,7 @@ impl LockClient for EtcdLock {
                     self.release().await?;
                     return Ok(None);
                 }
+                progress.note(Obstacle::Holder);
                 self.wait_for(older.key(), WatchOptions::new(), revision).await;
             } else if let Some(place) = self.fresh_place().await? {
                 return Ok(Some(Taken::of(place.number.unsigned_abs(), place.lease.asked_at)));

@@ -17,6 +17,7 @@ use super::waiting::{Waiting, patience, seems_renewed};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::endpoint::lock_url::LockUrl;
+use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::PATIENCE;
 use crate::locks::warnings::warn;
 use crate::locks::{ASK_AGAIN, LockClient, Number, Taken, Trouble, owner, random_id};
@@ -61,8 +62,9 @@ impl LeaseLock {
     }
 
     /// Returns true when the state is [`State::Holds`], and false if it gives up.
-    async fn contend(&mut self, wait: bool) -> Result<bool, Trouble> {
+    async fn contend(&mut self, wait: bool, progress: &Progress) -> Result<bool, Trouble> {
         let mut free_at = None;
+        let mut has_seen_renewal = false;
         loop {
             let asked_at = boot_now();
             let found = match self.api.get(&self.name).await {
@@ -100,6 +102,7 @@ impl LeaseLock {
                 return Ok(false);
             }
             if look.left.is_zero() {
+                progress.note(Obstacle::NoAnswer);
                 self.state = State::Asked(asked_at);
                 let asked_at = boot_now();
                 if let Some(record) = self.write_taken(found).await? {
@@ -107,6 +110,11 @@ impl LeaseLock {
                 }
                 continue;
             }
+            has_seen_renewal |= look.has_live_holder;
+            progress.note(match found.is_some() && (is_renewed || has_seen_renewal) {
+                true => Obstacle::Holder,
+                false => Obstacle::Abandoned,
+            });
             if free_at.replace(boot_now().plus(look.left)).is_none() && !is_renewed {
                 warn(&format!(
                     "the Lease {} seems abandoned; it is taken if its holder doesn't renew it within {}s",
@@ -211,12 +219,15 @@ impl LeaseLock {
 }
 
 impl LockClient for LeaseLock {
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+    /// A Lease keeps the number of a holder that has died.
+    const IS_HOLDER_PROOF: bool = false;
+
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
         loop {
             if matches!(self.state, State::Ended) {
                 (self.state, self.identity) = (State::Outside, new_identity());
             }
-            if !matches!(self.state, State::Holds(_)) && !self.contend(wait).await? {
+            if !matches!(self.state, State::Holds(_)) && !self.contend(wait, progress).await? {
                 return Ok(None);
             }
             match self.announce().await {

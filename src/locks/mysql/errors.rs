@@ -71,6 +71,11 @@ pub(super) fn lacks_table<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::Server(error)) if error.code == 1146)
 }
 
+/// Whether the statement has waited in vain for a table or a row.
+pub(super) fn is_blocked<T>(result: &Result<T, Error>) -> bool {
+    matches!(result, Err(Error::Server(error)) if error.code == 1205)
+}
+
 fn refused(text: &str, cure: &str) -> Trouble {
     Trouble::Refused(format!("MySQL refuses: {text}; {cure}"))
 }

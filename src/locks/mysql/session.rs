@@ -1,6 +1,8 @@
 //! The statements with which a connection takes, renews and reads locks, and counts their holders. None is
 //! prepared: that would need a second round trip, and the server may allow no more prepared statements.
 
+mod queue;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +12,14 @@ use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::errors::{self, lacks_table};
+use super::errors::{self, is_blocked, lacks_table};
 use super::facts::{Facts, STATUS, VARIABLES};
 use super::login::Login;
 use super::settings::{Place, Settings};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::observer::{LockState, replica};
+use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::within;
 use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, loses_numbers, lost};
 use crate::locks::warnings::warn;
@@ -130,22 +133,24 @@ impl sql::Session for Session {
         &self.about
     }
 
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
         if let Some(lease) = self.facts.lease().filter(|lease| *lease < self.ttl) {
             return Err(Trouble::Refused(format!(
                 "the server limits wait_timeout to {lease:?}, so the lock could end before its ttl; use --ttl \
                 {lease:?} at most, or raise maximum-wait-timeout"
             )));
         }
-        if !self.get_lock(wait).await? {
-            return Ok(None);
+        loop {
+            if !self.get_lock(wait, progress).await? {
+                return Ok(None);
+            }
+            progress.note(Obstacle::Commit);
+            if self.write(COUNT).await? {
+                break;
+            }
+            self.release().await?;
+            sql::wait_for_table(progress).await;
         }
-        let mut counted = self.link.rows::<Row>(self.about_lock(COUNT)).await;
-        if lacks_table(&counted) {
-            self.make_table().await?;
-            counted = self.link.rows(self.about_lock(COUNT)).await;
-        }
-        counted?;
         let asked_at = boot_now();
         let own: Option<(u64, u64, Option<String>)> = self.link.rows(self.about_lock(OWN)).await?.pop();
         let (number, clock, engine) = own.ok_or_else(|| lost(OTHER_CONNECTION))?;
@@ -211,30 +216,33 @@ impl sql::Session for Session {
 }
 
 impl Session {
-    /// False if another connection has the lock.
-    async fn get_lock(&mut self, wait: bool) -> Result<bool, Trouble> {
-        let seconds = if wait { WAIT_SECONDS } else { "0" };
-        loop {
-            let got = self
-                .link
-                .rows(self.about_lock(&TAKE.replace("{seconds}", seconds)))
-                .await?;
-            match got.first().copied().unwrap_or((None::<u8>, true)) {
-                (_, false) => return Err(Trouble::Away("the server has become read-only".into())),
-                (Some(0), _) if wait => {}
-                (Some(got @ (0 | 1)), _) => return Ok(got == 1),
-                (Some(_), _) => return Err(Trouble::Refused(SHARED.into())),
-                (None, _) => return Err(Trouble::Away("the server gave up waiting for the lock".into())),
+    /// Writes to the table, and makes it if it is missing. False if another session is in the way.
+    async fn write(&mut self, statement: &str) -> Result<bool, Trouble> {
+        let mut written = self.link.query(self.about_lock(statement)).await;
+        if lacks_table(&written) {
+            if !self.make_table().await? {
+                return Ok(false);
             }
+            written = self.link.query(self.about_lock(statement)).await;
         }
+        if is_blocked(&written) {
+            return Ok(false);
+        }
+        written?;
+        Ok(true)
     }
 
-    async fn make_table(&mut self) -> Result<(), Trouble> {
-        match self.link.rows::<Row>(TABLE.into()).await.map_err(Trouble::from) {
+    /// False if another session is in the way.
+    async fn make_table(&mut self) -> Result<bool, Trouble> {
+        let made = self.link.query(TABLE.into()).await;
+        if is_blocked(&made) {
+            return Ok(false);
+        }
+        match made.map_err(Trouble::from) {
             Err(Trouble::Refused(what)) => Err(Trouble::Refused(format!(
                 "{what}; to count the locks' holders a table is needed; as an administrator, run: {TABLE}"
             ))),
-            made => made.map(drop),
+            made => made.map(|_| true),
         }
     }
 
@@ -288,21 +296,16 @@ impl Link {
 /// These replace what the server, the account or `init_connect` has set. In a time zone with summer time, the
 /// clock would be wrong for an hour. Only MySQL runs `/*!50708 … */`, and only MariaDB `/*M! … */`.
 const SETTINGS: &str = "autocommit = 1, sql_mode = '', time_zone = '+00:00', sql_safe_updates = 0, \
-    sql_big_selects = 1, sql_select_limit = 1000000, lock_wait_timeout = 86400, innodb_lock_wait_timeout = 50 \
+    sql_big_selects = 1, sql_select_limit = 1000000, lock_wait_timeout = 2, innodb_lock_wait_timeout = 1 \
     /*!50708 , max_execution_time = 0 */ /*M!100101 , max_statement_time = 0 */";
 const TRANSACTIONS: &str =
     "COMMIT AND NO CHAIN NO RELEASE; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE";
-/// MariaDB has no wait without an end.
-const WAIT_SECONDS: &str = "86400";
 
 /// MySQL ignores the letter case in the names of locks, and MariaDB doesn't.
 const ROW: &str = "CAST(/*!50700 LOWER */({name}) AS BINARY)";
 const CLOCK: &str = "FLOOR(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000)";
 const IS_WRITABLE: &str = "@@read_only IN ('0', 'OFF')";
 
-/// 1 if this connection has the lock now, 0 if another one has it, 2 if this connection had it before.
-const TAKE: &str =
-    "SELECT IF(IS_USED_LOCK({name}) <=> CONNECTION_ID(), 2, GET_LOCK({name}, {seconds})), {is_writable}";
 const KEEP: &str = "SELECT IS_USED_LOCK({name}) <=> CONNECTION_ID(), {is_writable}";
 const RELEASE: &str = "DO RELEASE_LOCK({name})";
 
@@ -326,5 +329,3 @@ const OVERRIDES: &str = "the lock is on a server with read_only, because this ac
 const FORGETFUL: [&str; 2] = ["MEMORY", "MYISAM"];
 const OTHER_CONNECTION: &str =
     "a different connection answered, or the server has become read-only; is there a proxy in front of it?";
-const SHARED: &str =
-    "this new connection holds the lock already: a proxy shares it with others; connect to the server itself";

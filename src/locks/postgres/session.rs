@@ -16,8 +16,9 @@ use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::postgres::Connection;
 use crate::locks::observer::{LockState, replica};
+use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::{PATIENCE, within};
-use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, loses_numbers, lost};
+use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, TRY_MAX, loses_numbers, lost};
 use crate::locks::{Number, Taken, Trouble};
 use crate::net::as_libpq::UnfitOption;
 
@@ -154,12 +155,21 @@ impl sql::Session for Session {
         &self.about
     }
 
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
-        if !queue::take(self.client(), self.key, wait).await? {
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+        let commit_time = self.until_writable(progress).await?;
+        if !queue::take(self.client(), self.key, wait, progress).await? {
             return Ok(None);
         }
         let mut asked_at = boot_now();
-        let number = self.count().await?;
+        progress.note(Obstacle::Commit);
+        // The table may have been locked during the wait. A waiter then gives the lock up, and begins again.
+        let patience = match wait {
+            true => COUNT_MAX + (commit_time + self.about.round_trip) * 4,
+            false => TRY_MAX,
+        };
+        let number = timeout(patience, self.count())
+            .await
+            .map_err(|_late| progress.trouble())??;
         // The commit may have waited for a standby or for a lock on the table.
         if boot_now().since(asked_at) > self.host.ttl / 10 {
             asked_at = self.keep().await?;
@@ -233,6 +243,42 @@ impl Session {
         Ok(rows.iter().map(state).collect())
     }
 
+    /// Waits until a number could be committed, or another session has the lock. Returns how long a commit took.
+    async fn until_writable(&self, progress: &Progress) -> Result<Duration, Trouble> {
+        while !queue::is_held(self.client(), self.key).await? {
+            sql::note_write(progress);
+            let began = Instant::now();
+            if timeout(TRY_MAX, self.rehearse())
+                .await
+                .map_err(|_late| progress.trouble())??
+            {
+                return Ok(began.elapsed());
+            }
+            sql::wait_for_table(progress).await;
+        }
+        Ok(Duration::ZERO)
+    }
+
+    /// Counts, and takes that back. The commit still waits for the standbys, but keeps no row locked meanwhile.
+    /// False if another session is in the way.
+    async fn rehearse(&self) -> Result<bool, Trouble> {
+        let count = COUNT.replace("$1", &format!("'{}'", self.key));
+        let statements =
+            format!("BEGIN; SET LOCAL lock_timeout = '1s'; SAVEPOINT s; {count}; ROLLBACK TO s; COMMIT");
+        let mut tried = self.client().batch_execute(&statements).await;
+        if is(&tried, &[SqlState::UNDEFINED_TABLE]) {
+            self.client().batch_execute("ROLLBACK").await?;
+            self.provide_table().await?;
+            tried = self.client().batch_execute(&statements).await;
+        }
+        if is(&tried, &[SqlState::LOCK_NOT_AVAILABLE]) {
+            self.client().batch_execute("ROLLBACK").await?;
+            return Ok(false);
+        }
+        tried?;
+        Ok(true)
+    }
+
     /// Counts this session as a holder, and returns its number.
     async fn count(&self) -> Result<u64, Trouble> {
         let mut counted = self.about_lock(COUNT).await;
@@ -295,6 +341,9 @@ fn is<T>(result: &Result<T, Error>, codes: &[SqlState]) -> bool {
     let code = result.as_ref().err().and_then(Error::code);
     code.is_some_and(|code| codes.contains(code))
 }
+
+/// How long a waiter keeps the lock without a number, at a server that is near and quick.
+const COUNT_MAX: Duration = Duration::from_secs(5);
 
 const OPTIONS: &str = "-c synchronous_commit=on -c statement_timeout=0 -c lock_timeout=0 -c tcp_user_timeout=0 \
     -c idle_in_transaction_session_timeout=0 -c exit_on_error=off -c default_transaction_isolation=read\\ committed";

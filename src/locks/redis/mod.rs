@@ -33,6 +33,7 @@ pub(crate) use self::target::sentinel_service;
 use self::target::{Kind, Target};
 pub(super) use self::url_error::RedisUrlError;
 use super::naming::Naming;
+use super::obstacle::{Obstacle, Progress};
 use super::{LockClient, Number, Service, Taken, Trouble};
 use crate::base::{Moment, TokenFormat};
 use crate::endpoint::lock_url::{Form, LockUrl};
@@ -91,6 +92,17 @@ struct RedisLock {
     number: u64,
 }
 
+/// The end of one try.
+enum Outcome {
+    /// The number, and the start of the lease.
+    Taken(u64, Moment),
+    Busy,
+    /// Other clients have too many of Redlock's servers. They may only have tried at the same moment.
+    Outvoted,
+    /// The servers that didn't answer would have decided.
+    NoMajority,
+}
+
 /// Where the locks of a URL live.
 enum Servers {
     One(Box<Primary>),
@@ -121,13 +133,12 @@ impl RedisLock {
         })
     }
 
-    /// `None` if another holder has the lock.
-    async fn try_it(&mut self) -> Result<Option<(u64, Moment)>, Trouble> {
+    async fn try_it(&mut self) -> Result<Outcome, Trouble> {
         match &mut self.servers {
             Servers::Most(redlock) => redlock.take(&mut self.locker).await,
             Servers::One(primary) => Ok(match primary.run(Script::Take, &self.locker).await? {
-                (Reply::Yes(number) | Reply::Restarted(number), sent_at) => Some((number, sent_at)),
-                (Reply::No | Reply::Joined, _) => None,
+                (Reply::Yes(number) | Reply::Restarted(number), sent_at) => Outcome::Taken(number, sent_at),
+                (Reply::No | Reply::Joined, _) => Outcome::Busy,
             }),
         }
     }
@@ -140,22 +151,45 @@ impl RedisLock {
 }
 
 impl LockClient for RedisLock {
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+        let mut lost_votes = 0;
         loop {
             let taken = self.try_it().await;
             // Cron mails each line of a job that it starts with `--try`, and Redis forgets by default. So
             // such a job hears of restarts only if it lasts until its first renewal.
             self.warn_of(if wait { Risks::All } else { Risks::WhileUp });
-            if let Some((number, sent_at)) = taken? {
-                self.number = number;
-                return Ok(Some(Taken::of(number, sent_at)));
-            }
-            if !wait {
+            lost_votes = if matches!(taken, Ok(Outcome::Outvoted)) {
+                lost_votes + 1
+            } else {
+                0
+            };
+            let is_busy = match taken? {
+                Outcome::Taken(number, sent_at) => {
+                    self.number = number;
+                    return Ok(Some(Taken::of(number, sent_at)));
+                }
+                Outcome::Busy => true,
+                // Clients that have split the votes give them back at once.
+                Outcome::Outvoted => {
+                    lost_votes >= LOST_VOTES_MAX || matches!(self.holder().await, Ok(Some(_)))
+                }
+                Outcome::NoMajority => false,
+            };
+            progress.note(if is_busy {
+                Obstacle::Holder
+            } else {
+                Obstacle::NoMajority
+            });
+            if !wait && is_busy {
                 return Ok(None);
             }
             // Clients that all pause for the same time would get in each other's way again and again.
             let random = RandomState::new().hash_one(0) % 100;
             sleep(PAUSE + Duration::from_millis(random)).await;
+            // After the pause, because the caller may try again.
+            if !wait && lost_votes == 0 {
+                return Err(progress.trouble());
+            }
         }
     }
 
@@ -188,5 +222,7 @@ impl LockClient for RedisLock {
 
 /// The pause between two tries, while another client has the lock.
 const PAUSE: Duration = Duration::from_millis(200);
+/// So many lost votes in a row show a holder, and not clients that began at the same moment.
+const LOST_VOTES_MAX: u64 = 3;
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
 const HEDGE_DELAY_MAX: Duration = Duration::from_millis(500);

@@ -108,7 +108,8 @@ impl Primary {
         check(&node.address, &replies[0])?;
         let strange = || Trouble::Away(format!("{}: the script's answer makes no sense", node.address));
         let reply = Reply::read(&replies[0]).ok_or_else(strange)?;
-        if reply == Reply::No {
+        // On a primary that can't give a lease, the key may be that of another client that tries in vain.
+        if reply == Reply::No && !(script == Script::Take && self.monitors.exist()) {
             return Ok(Some((reply, sent_at)));
         }
         self.note_replicas(&Info::of(&replies[replies.len() - 1]));

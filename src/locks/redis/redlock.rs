@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use tokio::sync::Mutex;
 
+use super::Outcome;
 use super::fan_out::{Answers, Unneeded, ask_each};
 use super::keys::{Locker, Reply, Script};
 use super::primary::Primary;
@@ -46,10 +47,9 @@ impl Redlock {
         self.servers.len() / 2 + 1
     }
 
-    /// The number and the start of the lease, or `None` if another holder has the lock.
-    pub(super) async fn take(&self, locker: &mut Locker) -> Result<Option<(u64, Moment)>, Trouble> {
+    pub(super) async fn take(&self, locker: &mut Locker) -> Result<Outcome, Trouble> {
         let taken = self.try_it(locker).await;
-        if !matches!(taken, Ok(Some(_))) {
+        if !matches!(taken, Ok(Outcome::Taken(..))) {
             // Some servers may have given the lock.
             let mut released = self.ask_all(Script::Release, locker);
             locker.change_id();
@@ -59,11 +59,12 @@ impl Redlock {
         taken
     }
 
-    async fn try_it(&self, locker: &Locker) -> Result<Option<(u64, Moment)>, Trouble> {
+    async fn try_it(&self, locker: &Locker) -> Result<Outcome, Trouble> {
         let votes = self.vote(Script::Take, locker).await;
         if votes.yes.len() == self.servers.len() || votes.yes.len() - votes.restarted >= self.majority() {
             let number = votes.yes.iter().map(|(number, _)| *number).max().unwrap_or(0);
-            return Ok(self.keep(locker, number).await?.map(|sent_at| (number, sent_at)));
+            let kept = self.keep(locker, number).await?;
+            return Ok(kept.map_or(Outcome::NoMajority, |sent_at| Outcome::Taken(number, sent_at)));
         }
         if votes.yes.len() >= self.majority() {
             let ttl = locker.ttl.max(Duration::from_secs(60));
@@ -72,7 +73,8 @@ impl Redlock {
             )));
         }
         match votes.yes.len() + votes.no >= self.majority() {
-            true => Ok(None),
+            true if votes.no > self.servers.len() - self.majority() => Ok(Outcome::Outvoted),
+            true => Ok(Outcome::NoMajority),
             false => Err(self.why_too_few(votes.troubles)),
         }
     }

@@ -6,6 +6,9 @@
 //! go to the next holder too. It is the last number plus one, or the server's time in microseconds if that is
 //! larger. So a server that lost the last commits in a failover doesn't go back, as far as the servers' clocks
 //! agree.
+//!
+//! A session that has the lock and can't commit its number looks like a holder to all others. So a client first
+//! checks that it can write, and takes the lock only then.
 
 pub(super) mod login;
 pub(super) mod options;
@@ -13,13 +16,14 @@ mod primary;
 
 use std::time::Duration;
 
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 pub(super) use self::primary::Members;
 use super::observer::{LockState, Observer};
+use super::obstacle::{Obstacle, Progress};
 use super::servers::{PATIENCE, within};
 use super::warnings::warn;
-use super::{Doing, LockClient, Number, Taken, Trouble};
+use super::{ASK_AGAIN, Doing, LockClient, Number, Taken, Trouble};
 use crate::base::Moment;
 
 /// One host of a URL, and the login there.
@@ -41,7 +45,7 @@ pub(super) trait Member {
 pub(super) trait Session {
     fn about(&self) -> &About;
 
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble>;
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble>;
 
     async fn keep(&mut self) -> Result<Moment, Trouble>;
 
@@ -51,7 +55,7 @@ pub(super) trait Session {
 
     async fn release(&mut self) -> Result<(), Trouble>;
 
-    /// Takes a session whose [`Session::take`] was dropped out of the lock's queue.
+    /// Takes a session whose [`Session::take`] was dropped or has failed out of the lock's queue.
     async fn leave_queue(&mut self) {}
 
     async fn read(&mut self, locks: &[String]) -> Result<Vec<LockState>, Trouble>;
@@ -132,7 +136,7 @@ impl<M: Member> SqlLock<M> {
 }
 
 impl<M: Member> LockClient for SqlLock<M> {
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
         // A call that was dropped may have left a session that still waits.
         LockClient::release(self).await?;
         (self.session, self.state) = (None, State::Idle);
@@ -142,9 +146,16 @@ impl<M: Member> LockClient for SqlLock<M> {
         self.state = State::Asks;
         let taken = tokio::select! {
             biased;
-            taken = session.take(wait) => taken,
-            trouble = self.members.moved_from(&identity, &self.name, wait) => Err(trouble),
+            taken = session.take(wait, progress) => taken,
+            trouble = self.members.moved_from(&identity, &self.name), if wait => Err(trouble),
+            () = sleep(TRY_MAX), if !wait => Err(match progress.obstacle() {
+                Obstacle::NoAnswer => Trouble::Away(format!("no answer within {TRY_MAX:?}")),
+                _ => progress.trouble(),
+            }),
         };
+        if taken.is_err() {
+            session.leave_queue().await;
+        }
         self.state = match taken {
             Ok(Some(_)) => State::Holds,
             Ok(None) | Err(_) => State::Idle,
@@ -201,6 +212,20 @@ impl<M: Member> Observer for SqlLock<M> {
     }
 }
 
+/// Tells that another session blocks the table, and pauses before the next try.
+pub(super) async fn wait_for_table(progress: &Progress) {
+    progress.note(Obstacle::TableLocked);
+    warn(&Obstacle::TableLocked.to_string());
+    sleep(ASK_AGAIN).await;
+}
+
+/// Notes that a write begins. A table that was locked a moment ago is the likelier cause if it doesn't end.
+pub(super) fn note_write(progress: &Progress) {
+    if progress.obstacle() != Obstacle::TableLocked {
+        progress.note(Obstacle::Commit);
+    }
+}
+
 pub(super) fn lost(why: &str) -> Trouble {
     Trouble::Lost(format!("the session that holds the lock has ended: {why}"))
 }
@@ -232,5 +257,7 @@ pub(super) fn keepalive(ttl: Duration) -> Duration {
 
 /// A login needs up to ten round trips.
 pub(super) const LOGIN_MAX: Duration = Duration::from_secs(15);
+/// How long a client that doesn't wait for holders waits for the server.
+pub(super) const TRY_MAX: Duration = Duration::from_secs(30);
 /// A minute, in microseconds.
 const AHEAD_MAX: u64 = 60_000_000;

@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{LOGIN_MAX, Member, Role, Session};
+use super::{Member, Role, Session};
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
 use crate::locks::warnings::warn;
@@ -42,11 +42,7 @@ impl<M: Member> Members<M> {
 
     /// Returns when a session should stop asking this server for the lock. A server that hangs or was replaced
     /// doesn't say so.
-    pub(super) async fn moved_from(&self, identity: &str, name: &str, wait: bool) -> Trouble {
-        if !wait {
-            sleep(2 * LOGIN_MAX).await;
-            return Trouble::Away(format!("no answer within {:?}", 2 * LOGIN_MAX));
-        }
+    pub(super) async fn moved_from(&self, identity: &str, name: &str) -> Trouble {
         loop {
             sleep(self.ttl.clamp(LOOK_MIN, LOOK_MAX)).await;
             match self.choose(self.ask_all(name).await) {

@@ -14,6 +14,7 @@ use super::{Ensemble, folder, trouble_of};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::barrier::{BarrierClient, Round, Seen};
+use crate::locks::obstacle::Progress;
 use crate::locks::{ASK_AGAIN, LockClient, Number, Taken, Trouble};
 
 pub(super) struct ZookeeperBarrier {
@@ -138,7 +139,7 @@ impl BarrierClient for ZookeeperBarrier {
 
 /// The barrier itself takes the round and tells its number.
 impl LockClient for ZookeeperBarrier {
-    async fn take(&mut self, _wait: bool) -> Result<Option<Taken>, Trouble> {
+    async fn take(&mut self, _wait: bool, _: &Progress) -> Result<Option<Taken>, Trouble> {
         Ok(None)
     }
 

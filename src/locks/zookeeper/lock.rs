@@ -10,6 +10,7 @@ use super::link::Link;
 use super::queue::{Kind, MARKERS, Queue, Turn};
 use super::session::Session;
 use crate::base::Moment;
+use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::PATIENCE;
 use crate::locks::warnings::warn;
 use crate::locks::{ASK_AGAIN, LockClient, LockState, Number, Taken, Trouble};
@@ -42,7 +43,7 @@ impl ZookeeperLock {
         }
     }
 
-    async fn step(&mut self, session: &Session) -> Result<Step, Trouble> {
+    async fn step(&mut self, session: &Session, progress: &Progress) -> Result<Step, Trouble> {
         let (path, ttl) = (self.contender.path.clone(), self.contender.ttl);
         let Some(node) = self.contender.enter(session).await? else {
             return Ok(Step::Behind(path, ttl));
@@ -53,7 +54,10 @@ impl ZookeeperLock {
             return Ok(Step::Again);
         }
         Ok(match queue.turn_of(&node) {
-            Turn::Mine(number) => Step::Taken(Taken::of(number, self.contender.begin_lease().await?)),
+            Turn::Mine(number) => {
+                progress.note(Obstacle::NoAnswer);
+                Step::Taken(Taken::of(number, self.contender.begin_lease().await?))
+            }
             Turn::Behind(name) => Step::Behind(format!("{path}/{name}"), ttl),
             Turn::BehindOther(other)
                 if other.kind == Kind::Stray && self.stray.as_ref() != Some(&other.path) =>
@@ -81,16 +85,19 @@ impl ZookeeperLock {
 }
 
 impl LockClient for ZookeeperLock {
-    async fn take(&mut self, wait: bool) -> Result<Option<Taken>, Trouble> {
+    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
         let mut losses = 0;
         loop {
             let session = self.contender.session().await?;
-            let step = self.step(&session).await;
+            let step = self.step(&session, progress).await;
             self.is_busy = matches!(step, Ok(Step::Behind(..)));
             match step {
                 Ok(Step::Taken(taken)) => return Ok(Some(taken)),
                 Ok(Step::Behind(..)) if !wait => return self.contender.leave().await.map(|()| None),
-                Ok(Step::Behind(node, longest)) => wait_for(&session, &node, longest).await,
+                Ok(Step::Behind(node, longest)) => {
+                    progress.note(Obstacle::Holder);
+                    wait_for(&session, &node, longest).await;
+                }
                 Ok(Step::Yield) => self.contender.leave().await?,
                 Ok(Step::Again) => {}
                 Err(Trouble::Lost(_)) if losses < LOSSES_MAX => {

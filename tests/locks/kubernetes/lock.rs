@@ -25,6 +25,7 @@ pub const ALL: &[Scenario] = &[
         wrong_clock,
     ),
     ("Pekko keeps its Lease between two heartbeats", pekko),
+    ("an abandoned Lease is not busy", short_wait),
     ("several Leases, and --at-least", several),
 ];
 
@@ -176,6 +177,12 @@ fn pekko(cluster: &Kubernetes) {
     assert_ends(hold(&url, &["--ttl", "4s", "--try"], "true"), 75, &[]);
     assert_ends(hold(&url, &["--ttl", "4s", "--wait", "6s"], "true"), 75, &[]);
     assert!(heartbeat(121) < number_of(&url, &["--ttl", "10s", "--try"]));
+}
+
+fn short_wait(cluster: &Kubernetes) {
+    cluster.put_lease("short", &held_by("other", 600, 0));
+    let waiter = hold(&cluster.url("short"), &["--wait", "5s"], "true");
+    assert_ends(waiter, 125, &["can't be taken: the Lease seems abandoned"]);
 }
 
 fn several(cluster: &Kubernetes) {

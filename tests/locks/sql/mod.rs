@@ -1,5 +1,6 @@
 //! Locks in PostgreSQL and MySQL, with URLs as applications have them and servers as people set them up.
 
+mod blocked;
 mod mysql;
 mod postgres;
 mod waiting;

@@ -4,7 +4,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
 use super::{Hold, Running, assert_outlasts_limits, original, url, waiting};
-use crate::harness::gate::Pki;
+use crate::harness::gate::{Pki, wait_until};
 use crate::harness::locks::{Database, PASSWORD};
 use crate::harness::skip;
 
@@ -145,12 +145,16 @@ fn assert_withstands_settings(database: &Database, more: &str) {
     ));
     database.sql("SET GLOBAL init_connect = 'START TRANSACTION'");
     let end = |how: &str| {
-        let waiter =
-            database.sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock' LIMIT 1");
-        database.sql(&format!("KILL {how} {waiter}"));
-        let question =
-            format!("SELECT count(*) FROM information_schema.processlist WHERE id = {waiter} LIMIT 1");
-        database.wait_for(&question, "0");
+        let mut waiter = String::new();
+        // The waiter may be between two statements, where `KILL QUERY` does nothing.
+        wait_until("a statement of the waiter", || {
+            waiter = database
+                .sql("SELECT id FROM information_schema.processlist WHERE state = 'User lock' LIMIT 1");
+            !waiter.is_empty()
+        });
+        wait_until("the end of its connection", || {
+            database.try_sql(&format!("KILL {how} {waiter}")).is_err()
+        });
     };
     assert_outlasts_limits(database, &[&|| end("QUERY"), &|| end("CONNECTION")]);
     let number = original(database).number();

@@ -46,7 +46,7 @@ fn assert_blocks_no_migration(database: &Database, as_admin: &str, lock: &str, m
     assert!(waiter.number() > before);
 }
 
-fn assert_keeps_the_order(database: &Database) {
+pub fn assert_keeps_the_order(database: &Database) {
     let hold = original(database);
     let holder = hold.start();
     let mut waiters = Vec::from([1, 2, 3, 4, 5].map(|count| {

@@ -5,7 +5,8 @@
 //!
 //! Waiters keep their order with *tickets*. A ticket is an advisory lock with two keys: a hash of the lock's key,
 //! and a random number. A waiter asks for the lock only when the tickets that it found at its arrival are gone.
-//! Tickets decide only the order. The lock alone excludes other holders.
+//! Tickets decide only the order. The lock alone excludes other holders. A lock that stays free goes to any
+//! waiter, because the one ahead may be paused.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -15,10 +16,18 @@ use tokio_postgres::Client;
 use tokio_postgres::types::{ToSql, Type};
 
 use crate::locks::Trouble;
+use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::postgres::errors::NO_POOLER;
+use crate::locks::servers::within;
+use crate::locks::sql::TRY_MAX;
 
 /// False if the lock is busy and `wait` is false.
-pub(super) async fn take(client: &Client, key: i64, wait: bool) -> Result<bool, Trouble> {
+pub(super) async fn take(
+    client: &Client,
+    key: i64,
+    wait: bool,
+    progress: &Progress,
+) -> Result<bool, Trouble> {
     let ticket = i32::try_from(RandomState::new().hash_one(key) >> 33).expect("31 bits fit");
     let values: [Value<'_>; 2] = [(&key, Type::INT8), (&wait.then_some(ticket), Type::INT4)];
     let found = client.query_typed_one(ARRIVE, &values).await?;
@@ -34,14 +43,21 @@ pub(super) async fn take(client: &Client, key: i64, wait: bool) -> Result<bool, 
                 pid: found.get("pid"),
                 ticket: (found.get("queue"), ticket),
                 ahead: found.get("ahead"),
+                free_looks: 0,
             };
-            waiter.wait().await.map(|()| true)
+            waiter.wait(progress).await.map(|()| true)
         }
         _ if wait => Err(Trouble::Away(
             "another waiter has the same place in the queue".into(),
         )),
         _ => Ok(false),
     }
+}
+
+/// Whether any session has the lock.
+pub(super) async fn is_held(client: &Client, key: i64) -> Result<bool, Trouble> {
+    let found = within(TRY_MAX, client.query_typed_one(IS_HELD, &[(&key, Type::INT8)])).await?;
+    Ok(found.get(0))
 }
 
 struct Waiter<'a> {
@@ -52,23 +68,43 @@ struct Waiter<'a> {
     ticket: (i32, i32),
     /// The second keys of the earlier tickets.
     ahead: Vec<i32>,
+    /// How often in a row the lock was free while the queue stood still.
+    free_looks: u32,
 }
 
 type Value<'a> = (&'a (dyn ToSql + Sync), Type);
 
 impl Waiter<'_> {
-    async fn wait(mut self) -> Result<(), Trouble> {
+    async fn wait(mut self, progress: &Progress) -> Result<(), Trouble> {
         for turn in (1..=TURNS_PER_CONTEST).cycle() {
+            if turn == 1 {
+                self.look(progress).await?;
+            }
             sleep(PAUSE).await;
             if turn == TURNS_PER_CONTEST && self.ahead.is_empty() {
                 self.contest().await;
             }
-            if self.ask().await? {
+            if within(TRY_MAX, self.ask()).await? {
                 break;
             }
         }
         let ticket: [Value<'_>; 2] = [(&self.ticket.0, Type::INT4), (&self.ticket.1, Type::INT4)];
         self.client.query_typed_one(LEAVE, &ticket).await?;
+        Ok(())
+    }
+
+    /// Finds out whether a holder is in the way, or only other waiters.
+    async fn look(&mut self, progress: &Progress) -> Result<(), Trouble> {
+        if is_held(self.client, self.key).await? {
+            progress.note(Obstacle::Holder);
+            self.free_looks = 0;
+        } else {
+            progress.note(Obstacle::Waiter);
+            self.free_looks += 1;
+        }
+        if self.free_looks >= FREE_LOOKS_MAX {
+            self.ahead.clear();
+        }
         Ok(())
     }
 
@@ -84,7 +120,11 @@ impl Waiter<'_> {
         let answer = answer.ok_or_else(|| {
             Trouble::Refused(format!("a different session answered the waiter; {NO_POOLER}"))
         })?;
-        self.ahead = answer.get("ahead");
+        let ahead: Vec<i32> = answer.get("ahead");
+        if ahead != self.ahead {
+            self.free_looks = 0;
+        }
+        self.ahead = ahead;
         Ok(answer.get("is_taken"))
     }
 
@@ -114,9 +154,14 @@ impl Waiter<'_> {
 
 const PAUSE: Duration = Duration::from_millis(100);
 const TURNS_PER_CONTEST: u32 = 10;
+const FREE_LOOKS_MAX: u32 = 3;
 
-/// Takes the lock `$1` if nobody waits for it, or else the ticket `$2` unless that is null. One statement, so
-/// that no pooler can split it.
+const IS_HELD: &str = "SELECT EXISTS (SELECT FROM pg_locks WHERE locktype = 'advisory' AND granted
+    AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+    AND objsubid = 1 AND (classid::bigint << 32 | objid::bigint) = $1)";
+
+/// Takes the lock `$1` if nobody waits for it, or else the ticket `$2`. A client without a ticket takes any
+/// free lock. One statement, so that no pooler can split it.
 const ARRIVE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE locktype = 'advisory'
         AND database = (SELECT oid FROM pg_database WHERE datname = current_database())),
     before AS MATERIALIZED (SELECT queue, EXISTS (SELECT FROM locks WHERE pid = pg_backend_pid()) AS held,
@@ -124,7 +169,7 @@ const ARRIVE: &str = "WITH locks AS MATERIALIZED (SELECT * FROM pg_locks WHERE l
             WHERE objsubid = 2 AND classid::int = queue AND mode = 'ExclusiveLock') AS ahead
         FROM hashtext('fencegate:' || $1) AS queue)
     SELECT queue, ahead, pg_backend_pid() AS pid, CASE WHEN held THEN 'shared'
-        WHEN CASE WHEN ahead = '{}' THEN pg_try_advisory_lock($1) END THEN 'taken'
+        WHEN CASE WHEN ahead = '{}' OR $2 IS NULL THEN pg_try_advisory_lock($1) END THEN 'taken'
         WHEN pg_try_advisory_lock(queue, $2) THEN 'queued' ELSE 'busy' END AS outcome FROM before";
 /// It doesn't read `pg_locks`, which stops all locking in the server for a moment. Another session gives no row:
 /// it could be the holder's, which would get the lock again.

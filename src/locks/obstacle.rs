@@ -1,0 +1,106 @@
+//! What keeps a client from its lock. A lock can be free and still out of reach, and `hold` must not call that
+//! busy: nobody would run the job, and nobody would be told.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::{Doing, Lock, LockClient, Taken, Trouble};
+
+/// A lock that tells what it waits for.
+pub(crate) trait Contender: Lock {
+    /// Like [`Lock::take`]. It notes in `progress` what each answer of the service shows.
+    fn take_noting<'a>(&'a mut self, wait: bool, progress: &'a Progress) -> Doing<'a, Option<Taken>>;
+
+    /// Whether a number from [`Lock::holder`] proves that the lock is busy.
+    fn is_holder_proof(&self) -> bool;
+}
+
+/// Why a client has no lock yet. Only the first one means that the lock is busy.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("another process has it")]
+    Holder,
+    #[error("its service has not answered in time; check the service, or raise --wait")]
+    NoAnswer,
+    #[error(transparent)]
+    Trouble(Trouble),
+    #[error(
+        "no job has the lock, but another session blocks writes to the table fencegate_locks, as a dump that locks \
+         all tables does; end that session, or keep the lock on another server"
+    )]
+    TableLocked,
+    #[error(
+        "no job has the lock, but the server doesn't commit a write to the table fencegate_locks; check its \
+         synchronous replicas, its disk, and the locks on that table"
+    )]
+    Commit,
+    #[error("no job has the lock, but an earlier waiter has not taken it yet; raise --wait")]
+    Waiter,
+    #[error(
+        "the last holder's session has ended, and Consul gives the lock to nobody during its lock delay of up to \
+         a minute; --wait must be longer than that delay"
+    )]
+    LockDelay,
+    #[error(
+        "the Lease seems abandoned, and can be taken only after its duration; --wait must be longer than that"
+    )]
+    Abandoned,
+    #[error("no client has a majority of Redlock's servers that answer; check that all of them run")]
+    NoMajority,
+}
+
+/// The last obstacle of one attempt to take a lock, and when it was noted. It outlives a call that is dropped.
+pub(crate) struct Progress(watch::Sender<(Obstacle, Instant)>);
+
+impl Progress {
+    pub(crate) fn note(&self, obstacle: Obstacle) {
+        self.0.send_replace((obstacle, Instant::now()));
+    }
+
+    pub(crate) fn obstacle(&self) -> Obstacle {
+        self.0.borrow().0.clone()
+    }
+
+    /// The time since the last note.
+    pub(crate) fn age(&self) -> Duration {
+        self.0.borrow().1.elapsed()
+    }
+
+    /// Returns when the obstacle is no step that a healthy service ends within a moment.
+    pub(crate) async fn settled(&self) {
+        let mut changes = self.0.subscribe();
+        let _sender_lives = changes.wait_for(|(obstacle, _)| !obstacle.is_brief()).await;
+    }
+
+    /// The trouble of a client that gives up now.
+    pub(super) fn trouble(&self) -> Trouble {
+        Trouble::Away(self.obstacle().to_string())
+    }
+}
+
+impl Default for Progress {
+    fn default() -> Progress {
+        Progress(watch::Sender::new((Obstacle::NoAnswer, Instant::now())))
+    }
+}
+
+impl Obstacle {
+    fn is_brief(&self) -> bool {
+        matches!(
+            self,
+            Obstacle::NoAnswer | Obstacle::Commit | Obstacle::Waiter | Obstacle::NoMajority
+        )
+    }
+}
+
+impl<C: LockClient> Contender for C {
+    fn take_noting<'a>(&'a mut self, wait: bool, progress: &'a Progress) -> Doing<'a, Option<Taken>> {
+        Box::pin(LockClient::take(self, wait, progress))
+    }
+
+    fn is_holder_proof(&self) -> bool {
+        C::IS_HOLDER_PROOF
+    }
+}
