@@ -64,16 +64,6 @@ impl Server {
         })
     }
 
-    /// A connection that speaks PostgreSQL's protocol, inside TLS if that is demanded. The error `Unsupported`
-    /// says that the server offers no TLS.
-    pub(crate) async fn connect(&self, host: &str) -> io::Result<Stream> {
-        let stream = self.stream(host, self.tls.mode >= Mode::Require).await;
-        stream.map_err(|error| match error.kind() {
-            ErrorKind::ResourceBusy => io::Error::new(ErrorKind::Unsupported, error),
-            _ => error,
-        })
-    }
-
     pub(super) async fn log_in(&self) -> Result<Connection, Trouble> {
         let attempt = async |with_tls| self.attempt(with_tls).await;
         login::log_in(self.tls.mode, self.login_max, attempt).await
