@@ -1,5 +1,4 @@
-//! The URL of a store, for `fencegate bypass`. It is read like the URL of a lock, and the passwords of
-//! databases come from the same places.
+//! The URL of a store, read like that of a lock. Only older callers of the library use it: the commands have `Endpoint`.
 
 use std::fmt;
 
@@ -12,8 +11,6 @@ pub struct StoreUrl<'u> {
     scheme: &'u str,
     port: u16,
     url: LockUrl,
-    /// TLS to a database takes any certificate, as its own clients do by default.
-    pub(crate) takes_any_certificate: bool,
 }
 
 impl<'u> StoreUrl<'u> {
@@ -32,12 +29,7 @@ impl<'u> StoreUrl<'u> {
             return Err(WRONG.into());
         }
         let scheme = parts.scheme;
-        Ok(StoreUrl {
-            takes_any_certificate: false,
-            scheme,
-            port,
-            url,
-        })
+        Ok(StoreUrl { scheme, port, url })
     }
 
     /// The word before `://`.
@@ -81,12 +73,7 @@ impl<'u> StoreUrl<'u> {
     /// # Errors
     /// The user is missing, or an option is wrong.
     pub fn postgres(&self, tls: bool, warnings: &mut Vec<String>) -> Result<postgres::Server, String> {
-        let on = if self.takes_any_certificate {
-            "no-verify"
-        } else {
-            "verify-full"
-        };
-        let mode = ("sslmode", if tls { on } else { "disable" });
+        let mode = ("sslmode", if tls { "verify-full" } else { "disable" });
         postgres::server(&self.with_option(mode)?, warnings).map_err(|error| error.to_string())
     }
 
@@ -96,14 +83,7 @@ impl<'u> StoreUrl<'u> {
     /// An option is wrong.
     pub fn mysql(&self, tls: bool, warnings: &mut Vec<String>) -> Result<mysql_async::Opts, String> {
         let mode = ("ssl-mode", if tls { "VERIFY_IDENTITY" } else { "DISABLED" });
-        let options = mysql::server(&self.with_option(mode)?, warnings).map_err(|error| error.to_string())?;
-        let Some(checked) = options.ssl_opts().filter(|_| self.takes_any_certificate).cloned() else {
-            return Ok(options);
-        };
-        let unchecked = checked.with_danger_accept_invalid_certs(true);
-        Ok(mysql_async::OptsBuilder::from_opts(options)
-            .ssl_opts(unchecked)
-            .into())
+        mysql::server(&self.with_option(mode)?, warnings).map_err(|error| error.to_string())
     }
 
     /// The URL with one more option. It replaces an earlier option of the same name.

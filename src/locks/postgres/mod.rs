@@ -46,7 +46,7 @@ fn lock(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlL
     Ok(SqlLock::new(members, &url.name))
 }
 
-/// The first server of a URL, for `fencegate bypass`. Nothing but the URL says where it is.
+/// The first server of a URL, for `StoreUrl`. Nothing but the URL says where it is.
 pub(super) fn server(url: &LockUrl, warnings: &mut Vec<String>) -> Result<Server, PostgresUrlError> {
     url.options(settings::ORIGINAL)?;
     let obeyed = "HOME USER PGUSER PGPASSWORD PGPASSFILE PGSSLROOTCERT";

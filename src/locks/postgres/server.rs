@@ -1,11 +1,8 @@
 //! Connects to one server of PostgreSQL and logs in: over TCP with or without TLS, or over a Unix socket.
 
 use std::io::{self, ErrorKind};
-use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::UnixStream;
 use tokio_postgres::{CancelToken, Config};
@@ -17,8 +14,8 @@ use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::sql::keepalive;
 use crate::locks::sql::login::{self, LoginError};
-use crate::net::as_libpq::{self, Checked, UnfitOption};
-use crate::net::{ClientFiles, Session, Stream, dial};
+use crate::net::as_libpq::UnfitOption;
+use crate::net::{Stream, dial};
 
 /// How a client connects to one server and logs in.
 #[derive(Clone)]
@@ -50,7 +47,7 @@ impl Server {
             tls.mode = Mode::Disable;
         }
         if tls.mode >= Mode::VerifyCa {
-            tls_config(&tls)?;
+            postgres::tls_config(&tls)?;
         }
         Ok(Server {
             config,
@@ -135,31 +132,8 @@ impl Server {
     }
 
     async fn secure(&self, stream: Stream) -> io::Result<Stream> {
-        let socket = stream.into_tcp().ok_or(ErrorKind::Unsupported)?;
-        let name = match ServerName::try_from(self.name.clone()) {
-            Ok(name) => name,
-            Err(_) if self.tls.mode < Mode::VerifyFull => socket.peer_addr()?.ip().into(),
-            Err(error) => return Err(io::Error::new(ErrorKind::InvalidData, error)),
-        };
-        let config = tls_config(&self.tls).map_err(|unfit| io::Error::new(ErrorKind::InvalidData, unfit))?;
-        let tls = ClientConnection::new(config, name).map_err(io::Error::other)?;
-        Ok(Stream::tls(Session::open(socket, tls.into()).await?))
+        postgres::secure(stream, &self.tls, &self.name).await
     }
-}
-
-/// Reads the files. A login does that each time, so that it gets renewed certificates.
-fn tls_config(tls: &Tls) -> Result<Arc<ClientConfig>, UnfitOption> {
-    let checked = match tls.mode {
-        Mode::VerifyFull => Checked::OriginAndName,
-        Mode::VerifyCa => Checked::Origin,
-        Mode::Disable | Mode::Allow | Mode::Prefer | Mode::Require => Checked::Nothing,
-    };
-    let files = ClientFiles {
-        ca: tls.authorities.clone(),
-        pair: tls.pair.clone(),
-        alpn: Some("postgresql"),
-    };
-    as_libpq::config(&files, checked)
 }
 
 const AS_LIBPQ: &str =
