@@ -308,9 +308,15 @@ fn take_tls(scheme: &Scheme, options: &mut Query) -> Result<TlsOptions, UrlError
     }
 }
 
-/// The value of a variable that is set to some text.
+/// The value of a variable that is set to some text. Bytes that aren't UTF-8 are replaced, so that the variable
+/// doesn't count as unset.
 pub(crate) fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
+    variable_os(name).map(|value| value.to_string_lossy().into_owned())
+}
+
+/// The exact value of a variable that isn't empty, as a path needs it.
+pub(crate) fn variable_os(name: &str) -> Option<std::ffi::OsString> {
+    std::env::var_os(name).filter(|value| !value.is_empty())
 }
 
 /// The file that an option of a URL names. No shell replaces a `~/` in there.

@@ -75,7 +75,7 @@ impl Endpoint {
 
     pub(crate) fn named_authority(&self) -> Option<PathBuf> {
         let own = self.places[0].tls_options.ca.clone();
-        own.or(variable("SSL_CERT_FILE").map(Into::into))
+        own.or(super::variable_os("SSL_CERT_FILE").map(Into::into))
     }
 
     /// An option that asks for a check which our connections don't make.

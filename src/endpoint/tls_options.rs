@@ -227,8 +227,8 @@ fn mode(given: &Options) -> Result<Option<Mode>, UrlError> {
 fn from_environment(is_read: bool) -> Options {
     let names = ["sslmode", "sslrootcert", "sslcert", "sslkey"].into_iter();
     let read = |name: &str| {
-        let value = std::env::var(format!("PG{}", name.to_ascii_uppercase())).ok()?;
-        (is_read && !value.is_empty()).then(|| Setting::new(name, &value))
+        let value = super::variable(&format!("PG{}", name.to_ascii_uppercase()))?;
+        is_read.then(|| Setting::new(name, &value))
     };
     Options(names.filter_map(read).collect())
 }

@@ -52,7 +52,9 @@ fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<Process> {
 
 /// The process with this id, unless it has ended.
 pub(super) fn find(id: i32) -> Option<Process> {
-    parse(&fs::read_to_string(format!("/proc/{id}/stat")).ok()?)
+    // The name in this file is bytes. The kernel cuts it after 15 of them, also inside a letter.
+    let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+    parse(&String::from_utf8_lossy(&stat))
 }
 
 /// The children of a process, also zombies.
@@ -98,7 +100,12 @@ fn parse(stat: &str) -> Option<Process> {
     let id = stat.split(' ').next()?.parse().ok()?;
     let mut words = stat.rsplit_once(") ")?.1.split(' ');
     let state = words.next()?;
-    if matches!(state, "Z" | "X") {
+    // The state is that of the first thread, which may end before the others.
+    let has_more_threads = words
+        .clone()
+        .nth(16)
+        .is_some_and(|count| !matches!(count, "0" | "1"));
+    if matches!(state, "Z" | "X") && !has_more_threads {
         return None;
     }
     let mut numbers = words.map_while(|word| word.parse().ok());

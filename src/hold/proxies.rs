@@ -1,25 +1,28 @@
 //! The proxies in the job's environment. A request that goes to one reaches neither a local port nor a caught address.
 
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+
 use super::catch::Catch;
 use super::say::say;
 use super::via::Via;
 use crate::base::addresses::{Addresses, Hosts};
-use crate::locks::variable;
+use crate::endpoint::{variable, variable_os};
 
 /// The variables that keep requests for the local ports away from a proxy. Clients read one of the two, or both.
-pub(super) fn exemptions(vias: &[Via]) -> Vec<(String, String)> {
+pub(super) fn exemptions(vias: &[Via]) -> Vec<(&'static str, OsString)> {
     // With `--via http_proxy=URL`, the local port is the proxy, and must get the requests for a gate on this machine.
     let is_proxy = |via: &Via| via.variable.to_ascii_lowercase().ends_with("_proxy");
     if vias.is_empty() || vias.iter().any(is_proxy) || proxy().is_none() {
         return Vec::new();
     }
-    let extended = |name: &str| match exempt_by(name).trim() {
-        "" => "127.0.0.1".to_owned(),
+    let extended = |name: &str| match exempt_by(name).trim_ascii() {
+        b"" => "127.0.0.1".into(),
         // This has its meaning only if it stands alone.
-        "*" => "*".to_owned(),
-        list => format!("{list},127.0.0.1"),
+        b"*" => "*".into(),
+        list => OsString::from_vec([list, b",127.0.0.1"].concat()),
     };
-    EXEMPTIONS.map(|name| (name.to_owned(), extended(name))).into()
+    EXEMPTIONS.map(|name| (name, extended(name))).into()
 }
 
 /// Warns of each `--catch` whose traffic a proxy could take.
@@ -44,10 +47,9 @@ fn proxy() -> Option<&'static str> {
 }
 
 /// The list that a client gets which looks at this variable first.
-fn exempt_by(name: &str) -> String {
-    variable(name)
-        .or_else(|| EXEMPTIONS.into_iter().find_map(variable))
-        .unwrap_or_default()
+fn exempt_by(name: &str) -> Vec<u8> {
+    let list = variable_os(name).or_else(|| EXEMPTIONS.into_iter().find_map(variable_os));
+    list.unwrap_or_default().into_vec()
 }
 
 /// Only entries count that all usual clients understand: no networks, and no ports.
@@ -57,7 +59,7 @@ fn is_exempt(addresses: &Addresses) -> bool {
         Hosts::Name(name) => name == entry || name.ends_with(&format!(".{}", entry.trim_start_matches('.'))),
         Hosts::Network(_) | Hosts::Any => false,
     };
-    let lists = EXEMPTIONS.map(|name| exempt_by(name).to_ascii_lowercase());
+    let lists = EXEMPTIONS.map(|name| String::from_utf8_lossy(&exempt_by(name)).to_ascii_lowercase());
     lists
         .iter()
         .all(|list| list == "*" || list.split(',').map(str::trim).any(covers))

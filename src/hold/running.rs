@@ -116,15 +116,15 @@ pub(super) async fn run_command(
             strict::NO_WAY
         );
     }
-    let of_ports = ports
-        .variables()
-        .into_iter()
-        .chain(proxies::exemptions(&plan.vias));
+    let of_ports = ports.variables().into_iter();
     let of_ports = of_ports.map(|(name, url)| (name, Some(url)));
     let variables = of_ports.chain(term.variables()).collect();
-    let spawn = |mut command: Command| match &plan.catcher {
-        Some(catcher) => catcher.spawn(command, ports.caught()),
-        None => command.spawn(),
+    let spawn = |mut command: Command| {
+        command.envs(proxies::exemptions(&plan.vias));
+        match &plan.catcher {
+            Some(catcher) => catcher.spawn(command, ports.caught()),
+            None => command.spawn(),
+        }
     };
     let job = running.insert(Job::start(&plan.options.command, variables, spawn)?);
     let rest = match plan.options.identity {

@@ -483,7 +483,8 @@ pub(crate) fn random_id() -> String {
 
 /// The host and process id, which a lock service shows as the holder.
 fn owner() -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = std::fs::read("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = String::from_utf8_lossy(&host);
     format!("{} {}", host.trim(), std::process::id())
 }
 

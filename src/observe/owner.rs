@@ -9,7 +9,8 @@ use super::{Labels, register};
 
 /// The name of this instance, for people.
 pub(crate) fn instance() -> String {
-    let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = std::fs::read("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = String::from_utf8_lossy(&host);
     format!("{} pid {}", host.trim(), std::process::id())
 }
 

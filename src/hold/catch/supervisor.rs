@@ -119,10 +119,10 @@ impl Supervisor {
             _ => "",
         };
         if call.is_waiting() {
-            let name = std::fs::read_to_string(format!("/proc/{}/comm", call.thread())).unwrap_or_default();
+            let name = std::fs::read(format!("/proc/{}/comm", call.thread())).unwrap_or_default();
             self.warn(format!(
                 "--catch can't serve a connection of {:?}, and lets it fail: {error}{cure}",
-                name.trim_end()
+                String::from_utf8_lossy(name.trim_ascii_end())
             ));
         }
         error.into()

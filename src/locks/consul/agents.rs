@@ -14,6 +14,7 @@ use super::super::{Trouble, variable};
 use super::url_error::ConsulUrlError;
 use crate::base::percent::encoded;
 use crate::endpoint::lock_url::LockUrl;
+use crate::endpoint::variable_os;
 use crate::net::{ClientFiles, ClientTls, HttpClient, Like, Stream, dial};
 
 /// Agents of one datacenter.
@@ -160,10 +161,13 @@ fn token_of(url: &LockUrl, option: Option<&str>) -> Result<Option<String>, Consu
         return Err(ConsulUrlError::User);
     }
     let token = written.or_else(|| variable("CONSUL_HTTP_TOKEN"));
-    let (None, Some(path)) = (&token, variable("CONSUL_HTTP_TOKEN_FILE")) else {
+    let (None, Some(path)) = (&token, variable_os("CONSUL_HTTP_TOKEN_FILE")) else {
         return Ok(token);
     };
-    let text = std::fs::read_to_string(&path).map_err(|error| ConsulUrlError::TokenFile { path, error })?;
+    let text = std::fs::read_to_string(&path).map_err(|error| ConsulUrlError::TokenFile {
+        path: path.display().to_string(),
+        error,
+    })?;
     Ok(Some(text.trim().to_owned()))
 }
 
@@ -171,7 +175,7 @@ fn tls_for(name: &str) -> Result<Option<ClientTls>, ConsulUrlError> {
     if !matches!(variable("CONSUL_HTTP_SSL").as_deref(), Some("true" | "1")) {
         return Ok(None);
     }
-    let path = |name| variable(name).map(PathBuf::from);
+    let path = |name| variable_os(name).map(PathBuf::from);
     let files = ClientFiles {
         ca: path("CONSUL_CACERT"),
         pair: path("CONSUL_CLIENT_CERT").zip(path("CONSUL_CLIENT_KEY")),

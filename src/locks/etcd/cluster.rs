@@ -22,6 +22,7 @@ use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::etcd;
 use crate::endpoint::lock_url::LockUrl;
+use crate::endpoint::variable_os;
 use crate::net::{ClientTls, Contents, Unfit};
 
 pub(super) struct Cluster {
@@ -304,13 +305,17 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Cont
     let file = |option: Option<&str>, name: &str, role: &'static str| {
         let in_variable = format!("ETCDCTL_{}", name.to_ascii_uppercase());
         let (path, place) = match option {
-            Some(path) => (Some(path.to_owned()), format!("the option {name}")),
-            None => (variable(&in_variable), in_variable),
+            Some(path) => (Some(path.into()), format!("the option {name}")),
+            None => (variable_os(&in_variable), in_variable),
         };
         path.map(|path| {
             std::fs::read(crate::locks::named_file(&path))
                 .map(|bytes| (role, PathBuf::from(&path), Ok(bytes)))
-                .map_err(|error| EtcdUrlError::TlsFile { place, path, error })
+                .map_err(|error| EtcdUrlError::TlsFile {
+                    place,
+                    path: path.display().to_string(),
+                    error,
+                })
         })
         .transpose()
     };

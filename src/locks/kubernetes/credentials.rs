@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use http::Uri;
 
 use super::kubeconfig::{Cluster, Kubeconfig, KubeconfigError, Named, User, data_or_file};
-use crate::locks::variable;
+use crate::endpoint::{variable, variable_os};
 
 /// Where the settings are. After the first [`Source::load`] it names one context, so that
 /// `kubectl config use-context` can't move a client to another cluster.
@@ -77,7 +77,7 @@ impl Source {
 }
 
 fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Source, CredentialsError> {
-    let files: Vec<PathBuf> = match (kubeconfig, variable("KUBECONFIG"), variable("HOME")) {
+    let files: Vec<PathBuf> = match (kubeconfig, variable_os("KUBECONFIG"), variable_os("HOME")) {
         (Some(file), ..) => vec![file.into()],
         (None, Some(list), _) => std::env::split_paths(&list)
             .filter(|file| file.exists())
