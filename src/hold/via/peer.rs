@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{self, Read};
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -121,11 +121,27 @@ fn find(peer: SocketAddr, port: u16) -> io::Result<Option<Socket>> {
     let SocketAddr::V4(peer) = peer else {
         return Ok(None);
     };
-    let socket = ask_kernel(peer, port).or_else(|_not_allowed| {
-        // This is slower: the file has a line for each connection of the machine.
-        fs::read_to_string("/proc/net/tcp").map(|sockets| find_line(&sockets, peer, port))
-    })?;
+    let socket = ask_kernel(peer, port).or_else(|_not_allowed| search_tables(peer, port))?;
     Ok(socket.filter(|socket| socket.inode != 0))
+}
+
+/// This is slower than [`ask_kernel`]: the tables have a line for each connection of the machine. They are read
+/// below `/proc/self`, because systemd's `ProcSubset=pid` hides `/proc/net`.
+fn search_tables(peer: SocketAddrV4, port: u16) -> io::Result<Option<Socket>> {
+    let own = SocketAddrV4::new(Ipv4Addr::LOCALHOST, port);
+    // A table can skip a line if other sockets are closed while it is read.
+    for _ in 0..2 {
+        let table = fs::read("/proc/self/net/tcp")?;
+        let found = find_line(&table, [peer, own].map(as_ipv4)).or_else(|| {
+            // Java reaches 127.0.0.1 with an IPv6 socket. A kernel without IPv6 lacks this table.
+            let table = fs::read("/proc/self/net/tcp6").ok()?;
+            find_line(&table, [peer, own].map(as_ipv6))
+        });
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    Ok(None)
 }
 
 /// Asks the kernel for one socket, by sock_diag(7). Some kernels and containers don't allow that.
@@ -194,14 +210,25 @@ fn token_of(pid: i32) -> Option<Vec<u8>> {
     Some(list.unwrap_or(token).to_vec())
 }
 
-/// Finds the client's socket in the text of `/proc/net/tcp`.
-fn find_line(sockets: &str, peer: SocketAddrV4, port: u16) -> Option<Socket> {
-    // The kernel prints the address as it is in memory.
-    let address = u32::from_ne_bytes(peer.ip().octets());
-    let ends = format!(" {address:08X}:{:04X} {address:08X}:{port:04X} ", peer.port());
+/// An address as the table `tcp` has it. The kernel prints each four bytes as they are in memory.
+fn as_ipv4(address: SocketAddrV4) -> String {
+    let ip = u32::from_ne_bytes(address.ip().octets());
+    format!("{ip:08X}:{:04X}", address.port())
+}
+
+/// The same address as the table `tcp6` has it.
+fn as_ipv6(address: SocketAddrV4) -> String {
+    let prefix = u32::from_ne_bytes([0, 0, 0xFF, 0xFF]);
+    format!("{prefix:024X}{}", as_ipv4(address))
+}
+
+/// Finds the socket with these two ends in a table.
+fn find_line(table: &[u8], [local, remote]: [String; 2]) -> Option<Socket> {
+    let ends = format!(" {local} {remote} ");
     // There may be thousands of lines.
-    let at = memmem::find(sockets.as_bytes(), ends.as_bytes())?;
-    let mut words = sockets[at + ends.len()..].split_ascii_whitespace();
+    let at = memmem::find(table, ends.as_bytes())?;
+    let line = table[at + ends.len()..].split(|byte| *byte == b'\n').next()?;
+    let mut words = str::from_utf8(line).ok()?.split_ascii_whitespace();
     // The state, the queues, the timer and the retries are before the user, and a timeout is behind it.
     let user = words.nth(4)?.parse().ok()?;
     let inode = words.nth(1)?.parse().ok()?;
@@ -215,14 +242,17 @@ const KNOWN_FOR: Duration = Duration::from_secs(5);
 mod tests {
     use std::net::{SocketAddr, TcpListener, TcpStream};
 
-    use super::{Guard, Socket, ask_kernel, find_line, is_open};
+    use super::{Guard, Socket, as_ipv4, ask_kernel, find_line, is_open, search_tables};
 
     #[test]
     fn the_owner_of_a_connection_is_found() {
         let lines = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n   \
             0: 0100007F:1F90 0100007F:C001 01 00000000:00000000 00:00000000 00000000     0        0 11 1\n   \
             1: 0100007F:C001 0100007F:1F90 01 00000000:00000000 00:00000000 00000000  1000        0 12 1\n";
-        let found = |peer: &str| find_line(lines, peer.parse().unwrap(), 8080);
+        let found = |peer: &str| {
+            let ends = [peer, "127.0.0.1:8080"].map(|end| as_ipv4(end.parse().unwrap()));
+            find_line(lines.as_bytes(), ends)
+        };
         assert_eq!(
             found("127.0.0.1:49153"),
             Some(Socket {
@@ -240,10 +270,9 @@ mod tests {
         let SocketAddr::V4(address) = peer else {
             panic!("{peer}")
         };
-        let listed = std::fs::read_to_string("/proc/net/tcp").unwrap();
         assert_eq!(
             ask_kernel(address, port).unwrap(),
-            find_line(&listed, address, port)
+            search_tables(address, port).unwrap()
         );
         drop(client);
         assert!(!is_open(peer, port));
