@@ -299,7 +299,7 @@ async fn connect(places: &[Place]) -> io::Result<(Link, &Place)> {
 fn add_token(login: &mut LoginPacket, port: &Port) {
     // The login decides which resource the token is for, and `mysqldump` names its database only later.
     let database = port.gate.resource().split(['?', '#']).next();
-    login.set_default_database(&database.and_then(percent::decoded).unwrap_or_default());
+    login.set_optional_database(&database.and_then(percent::decoded).unwrap_or_default());
     let changes = changes(
         (port, port.term.presented()),
         "fencing_token",

@@ -210,6 +210,22 @@ impl LoginPacket {
         }
     }
 
+    /// As [`Self::set_default_database`], and tells the gate that the client doesn't need this database to exist.
+    pub(crate) fn set_optional_database(&mut self, name: &[u8]) {
+        if self.database.is_empty() && !name.is_empty() {
+            // Older gates don't know the attribute.
+            self.set_default_database(name);
+            self.capabilities |= ATTRIBUTES;
+            self.attributes.push((OPTIONAL_DATABASE.into(), name.into()));
+        }
+    }
+
+    /// The name from [`Self::set_optional_database`], unless the login names another database.
+    pub(crate) fn optional_database(&self) -> Option<Vec<u8>> {
+        let (_, name) = self.attributes.iter().find(|(key, _)| key == OPTIONAL_DATABASE)?;
+        (self.database.is_empty() || self.database == *name).then(|| name.clone())
+    }
+
     /// Sets a connection attribute, in place of all values that the client has given it.
     pub fn set_attribute(&mut self, name: &str, value: &str) {
         self.capabilities |= ATTRIBUTES;
@@ -295,6 +311,8 @@ fn optional_text(rest: &mut Payload<'_>, is_announced: bool) -> Result<Vec<u8>, 
         false => Ok(Vec::new()),
     }
 }
+
+const OPTIONAL_DATABASE: &[u8] = b"fencing_optional_database";
 
 type Attributes = Vec<(Vec<u8>, Vec<u8>)>;
 

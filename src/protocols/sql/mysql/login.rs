@@ -14,8 +14,8 @@ use crate::gate::upstream::Conn;
 use crate::protocols::sql::{ClientLink, End, Holder, Link, check_login, proof, room, send_server};
 use crate::wire::conversation::Conversation;
 use crate::wire::mysql::{
-    ASKS_FOR_PASSWORD, ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error, long_error,
-    switched_nonce,
+    ASKS_FOR_PASSWORD, COM_INIT_DB, ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error,
+    long_error, switched_nonce,
 };
 use crate::wire::report::{FENCING, PROOF, QUESTION_ATTRIBUTE};
 
@@ -107,8 +107,15 @@ pub async fn authenticate(
     mut login: LoginPacket,
     greeting: Option<&Greeting>,
 ) -> Result<MysqlConversation, End> {
+    let optional_database = login.optional_database();
+    if let Some(name) = &optional_database {
+        login.database.clone_from(name);
+    }
     login.check_names()?;
     holder.present(&login.user, &login.database, login.attributes.clone());
+    if optional_database.is_some() {
+        login.database.clear();
+    }
     // Another gate behind this one would answer too.
     login
         .attributes
@@ -129,6 +136,11 @@ pub async fn authenticate(
     let success = holder
         .in_time(relay_password_check(packets, (client, server), login.nonce()))
         .await?;
+    if let Some(name) = &optional_database {
+        holder
+            .in_time(use_if_it_exists(packets, (client, server), name))
+            .await?;
+    }
     if holder.asks(QUESTION_ATTRIBUTE, PROOF) && greeting.is_some() {
         let url = &server.same_server(&holder.gate().listener.upstream).url;
         let line = &mut Borrowed {
@@ -163,6 +175,26 @@ pub async fn authenticate(
     let mut conversation = MysqlConversation::new(login.has_eof_packets());
     conversation.note_login(&success);
     Ok(conversation)
+}
+
+/// Chooses the database that `hold` has named for a client without one. That client may be about to create it.
+///
+/// This comes before the token is compared, so that a user without rights in the database can't raise its mark. The
+/// server checks the rights first, and only then says that a database is unknown.
+async fn use_if_it_exists(
+    packets: &mut Packets,
+    (client, server): (&mut ClientLink, &mut Conn),
+    name: &[u8],
+) -> Result<(), End> {
+    /// Error 1049.
+    const UNKNOWN_DATABASE: &[u8] = b"\xFF\x19\x04";
+    let answer = Packets::ask(server, &[&[COM_INIT_DB], name].concat()).await?;
+    if answer.first() == Some(&OK) || answer.starts_with(UNKNOWN_DATABASE) {
+        return Ok(());
+    }
+    let _best_effort = send_server(server, MysqlConversation::QUIT).await;
+    server.stream().forgive();
+    packets.send_client(client, &answer).await.and(Err(End::Over))
 }
 
 /// Answers for a client that has only asked a question, with an empty password.
