@@ -6,6 +6,7 @@
 //! (`sockets.rs`) to a local port. All other calls go on unchanged.
 
 mod calls;
+mod error;
 mod filter;
 mod sockets;
 mod supervisor;
@@ -19,9 +20,11 @@ use std::thread;
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use self::calls::Calls;
+use self::error::CatchError;
 use self::sockets::Sockets;
 use self::supervisor::Supervisor;
 use self::table::Table;
+use super::system_calls::is_fatal;
 use super::via::CaughtPorts;
 use crate::base::addresses::Addresses;
 use crate::endpoint::{Endpoint, Protocol};
@@ -41,33 +44,21 @@ pub(super) struct Catcher {
 }
 
 impl Catch {
-    pub(super) fn read(text: &str) -> Result<Catch, String> {
-        // No message shows text that could not be read: it may be a part of a login.
-        const FORM: &str = "--catch needs ADDRESS[,ADDRESS…]=URL, where each ADDRESS is HOST:PORT, CIDR:PORT or *:PORT, \
-            for example kafka-1:9092,kafka-2:9092=tcp://gate:7000/events";
-        let (addresses, url) = text
+    pub(super) fn read(text: &str) -> Result<Catch, CatchError> {
+        let (list, url) = text
             .split_once('=')
             .filter(|(_, url)| url.contains("://"))
-            .ok_or(FORM)?;
-        let addresses = addresses
-            .trim_end_matches([',', ' '])
-            .split(',')
-            .map(Addresses::read);
-        let addresses: Vec<Addresses> = addresses.collect::<Option<_>>().ok_or(FORM)?;
-        let gate =
-            Endpoint::read(url.trim()).map_err(|error| format!("--catch {}: {error}", addresses[0]))?;
-        let catch = Catch { addresses, gate };
-        let wrong = match catch.gate.protocol {
-            Protocol::Tcp if catch.gate.resource().is_empty() => {
-                "lacks the resource, as tcp://gate:7000/events"
-            }
-            Protocol::Tcp => return Ok(catch),
-            _ if catch.addresses.iter().all(Addresses::is_one_host) => return Ok(catch),
-            _ => {
-                "would send the traffic of many hosts to one store; name that store as HOST:PORT, or use a tcp:// listener with upstream.destinations"
-            }
-        };
-        Err(format!("{} {wrong}", catch.label()))
+            .ok_or(CatchError::Form)?;
+        let addresses: Option<Vec<_>> = items(list).map(Addresses::read).collect();
+        let addresses = addresses.ok_or(CatchError::Form)?;
+        let first = || addresses[0].clone();
+        let gate = Endpoint::read(url.trim()).map_err(|error| CatchError::Gate(first(), error))?;
+        let many = addresses.iter().find(|one| !one.is_one_host());
+        match (gate.protocol, many) {
+            (Protocol::Tcp, _) if gate.resource().is_empty() => Err(CatchError::NoResource(first())),
+            (Protocol::Tcp, _) | (_, None) => Ok(Catch { addresses, gate }),
+            (_, Some(many)) => Err(CatchError::ManyHosts(many.clone())),
+        }
     }
 
     /// Its name in messages.
@@ -79,17 +70,22 @@ impl Catch {
 
 impl Catcher {
     /// Does everything that this system could refuse, so that `hold` fails before it takes a lock.
-    pub(super) fn new(catches: &[Catch]) -> Result<Catcher, String> {
+    pub(super) fn new(catches: &[Catch]) -> Result<Catcher, CatchError> {
         let table = Table::new(catches)?;
-        let cannot = |error: io::Error| format!("--catch can't work here: {error}. Use --via in its place");
-        Catcher::start(table).map_err(cannot)
-    }
-
-    fn start(table: Table) -> io::Result<Catcher> {
+        for (call, name) in [
+            (libc::SYS_seccomp, "seccomp"),
+            (libc::SYS_process_vm_readv, "process_vm_readv"),
+        ] {
+            if is_fatal(call)? {
+                return Err(CatchError::Forbidden(name));
+            }
+        }
         let sockets = Sockets::new()?;
         let program = filter::program(sockets.are_made_here())?;
         let (commands, to_start) = channel::<Command>();
-        let ((started, children), (installed, listener), (ports, opened)) = (channel(), channel(), channel());
+        let (started, children) = channel();
+        let (installed, listener) = channel();
+        let (ports, opened) = channel();
         thread::Builder::new().spawn(move || {
             let _the_caller_waits = installed.send(filter::install(&program));
             for mut command in to_start {
@@ -122,4 +118,9 @@ impl Catcher {
         let _best_effort = setrlimit(Resource::Nofile, limit);
         child
     }
+}
+
+/// The parts of `ADDRESS[,ADDRESS…]`.
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.trim_end_matches([',', ' ']).split(',').map(str::trim)
 }

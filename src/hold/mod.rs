@@ -21,6 +21,7 @@ mod running;
 mod say;
 mod signals;
 mod strict;
+mod system_calls;
 mod taking;
 mod term;
 mod trial;
@@ -137,7 +138,7 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
         Signals::new().map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
     let mut plan = Plan::new(options).map_err(Stop::failed)?;
     if !plan.catches.is_empty() {
-        plan.catcher = Some(Catcher::new(&plan.catches).map_err(Stop::failed)?);
+        plan.catcher = Some(Catcher::new(&plan.catches)?);
     }
     let checking = async {
         flush::warn(&plan).await;
@@ -266,7 +267,9 @@ impl Plan<'_> {
             return Err(format!("--via {} is given twice", twice.variable));
         }
         let catches = options.catch.iter().map(|catch| Catch::read(catch));
-        let catches = catches.collect::<Result<Vec<_>, _>>()?;
+        let catches = catches
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| error.to_string())?;
         let gates = vias.iter().map(|via| &via.gate);
         let gates = gates.chain(catches.iter().map(|catch| &catch.gate));
         for warning in gates.flat_map(|gate| &gate.warnings) {

@@ -4,6 +4,9 @@ use std::collections::HashSet;
 use std::fs::{self, DirEntry};
 use std::io;
 use std::os::unix::fs::MetadataExt;
+use std::sync::LazyLock;
+
+use super::system_calls::is_fatal;
 
 /// A process that runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,8 +79,12 @@ pub(super) fn entries(folder: &str) -> impl Iterator<Item = DirEntry> {
 /// Looks into the `/proc` folder of a process of the job. Root in a container lacks the right to that once the process
 /// has changed its user, but may act as that user.
 pub(super) fn inspect<T>(id: i32, mut look: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+    static MAY_ACT: LazyLock<bool> = LazyLock::new(|| {
+        let mut calls = [libc::SYS_setfsuid, libc::SYS_setfsgid].into_iter();
+        calls.all(|call| matches!(is_fatal(call), Ok(false)))
+    });
     match look() {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+        Err(error) if error.kind() == io::ErrorKind::PermissionDenied && *MAY_ACT => {}
         seen => return seen,
     }
     // SAFETY: no memory is involved. Only this thread changes, and each call returns the former id.

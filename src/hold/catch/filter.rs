@@ -7,6 +7,8 @@ use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 
 use libc::{BPF_JEQ, BPF_JGE, BPF_JSET, c_long, c_ulong, seccomp_data, sock_filter};
 
+use super::CatchError;
+
 type Program = Vec<sock_filter>;
 
 /// The kernel's number for this architecture, and the calls by which its 32-bit programs could connect: `connect`,
@@ -78,9 +80,10 @@ pub(super) fn program(makes_sockets: bool) -> io::Result<Program> {
 }
 
 /// Puts the calling thread under the filter, and returns the descriptor that gets its reports.
-pub(super) fn install(program: &[sock_filter]) -> io::Result<OwnedFd> {
+pub(super) fn install(program: &[sock_filter]) -> Result<OwnedFd, CatchError> {
     // With this flag of Linux 5.19, no signal interrupts a call that `hold` has begun to serve.
-    let (mut flags, mut may_gain_privileges) = (libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV, true);
+    let mut flags = libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
+    let mut may_gain_privileges = true;
     loop {
         let error = match set_filter(program, flags | libc::SECCOMP_FILTER_FLAG_NEW_LISTENER) {
             Ok(listener) => return Ok(listener),
@@ -89,17 +92,19 @@ pub(super) fn install(program: &[sock_filter]) -> io::Result<OwnedFd> {
         match error.raw_os_error() {
             Some(libc::EINVAL) if flags != 0 => flags = 0,
             Some(libc::EACCES) if std::mem::take(&mut may_gain_privileges) => {
-                rustix::thread::set_no_new_privs(true)?
+                rustix::thread::set_no_new_privs(true).map_err(io::Error::from)?;
             }
+            Some(libc::EPERM | libc::EACCES | libc::ENOSYS) => return Err(CatchError::Forbidden("seccomp")),
             Some(libc::EBUSY) => {
                 return Err(io::Error::other(
                     "a process can have only one seccomp listener, and an outer hold --catch or the container has it",
-                ));
+ ).into());
             }
             _ => {
                 return Err(io::Error::other(format!(
                     "the system refuses a seccomp filter with a listener: {error}"
-                )));
+                ))
+                .into());
             }
         }
     }

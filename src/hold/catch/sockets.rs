@@ -1,8 +1,8 @@
 //! Gives `hold` a copy of a socket of the job. A new socket in its place would lose its options, and its entry in
 //! an epoll set.
 //!
-//! `pidfd_getfd` makes such a copy, but containers usually lack that call. There `hold` makes the job's TCP sockets
-//! itself, and keeps its copy until the socket connects, listens or is closed.
+//! `pidfd_getfd` makes such a copy, but containers and systemd usually forbid it. There `hold` makes the job's TCP
+//! sockets itself, and keeps its copy until the socket connects, listens or is closed.
 
 use std::collections::HashMap;
 use std::fs;
@@ -17,6 +17,7 @@ use socket2::Socket;
 
 use super::calls::{Call, Reply, read_memory};
 use crate::hold::processes::inspect;
+use crate::hold::system_calls::is_fatal;
 
 pub(super) struct Sockets {
     are_made_here: bool,
@@ -35,6 +36,7 @@ struct Made {
 impl Sockets {
     /// Tries with a child process what this system allows.
     pub(super) fn new() -> io::Result<Sockets> {
+        let may_try_copy = !is_fatal(libc::SYS_pidfd_open)? && !is_fatal(libc::SYS_pidfd_getfd)?;
         let (reader, writer) = rustix::pipe::pipe()?;
         // SAFETY: the child makes only system calls. It ends with this process at the latest.
         let child = match unsafe { libc::fork() } {
@@ -48,7 +50,7 @@ impl Sockets {
             child => child,
         };
         let read = read_memory(child, (&raw const reader).addr(), &mut [0]);
-        let copied = copy(child, std::os::fd::AsRawFd::as_raw_fd(&reader));
+        let can_copy = may_try_copy && copy(child, std::os::fd::AsRawFd::as_raw_fd(&reader)).is_ok();
         let _has_ended = process::kill_process(pid(child)?, Signal::KILL);
         let _is_reaped = process::waitpid(Some(pid(child)?), WaitOptions::empty());
         read.map_err(|error| {
@@ -66,7 +68,7 @@ impl Sockets {
         let may_escape =
             rights.contains(CapabilitySet::SETUID) && !rights.contains(CapabilitySet::SYS_PTRACE);
         Ok(Sockets {
-            are_made_here: copied.is_err() || may_escape,
+            are_made_here: !can_copy || may_escape,
             made: HashMap::new(),
             swept_at: Instant::now(),
         })

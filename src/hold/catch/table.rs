@@ -6,7 +6,7 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
-use super::Catch;
+use super::{Catch, CatchError};
 use crate::base::addresses::{Addresses, Hosts, canonical};
 use crate::hold::via::Caught;
 use crate::wire::destination::Destination;
@@ -29,7 +29,7 @@ struct Entry {
 }
 
 impl Table {
-    pub(super) fn new(catches: &[Catch]) -> Result<Table, String> {
+    pub(super) fn new(catches: &[Catch]) -> Result<Table, CatchError> {
         let mut entries: Vec<Entry> = Vec::new();
         for (index, catch) in catches.iter().enumerate() {
             // Two names may lead to one gate, so only the ports tell gates apart.
@@ -47,16 +47,16 @@ impl Table {
                     catch: index,
                     is_only: addresses.is_one_host() && for_gate().all(|other| other == addresses),
                 };
-                entry.resolve().map_err(|error| {
-                    format!("--catch {addresses}: the name can't be resolved: {error}. Correct it, or give CIDR:PORT or *:PORT")
-                })?;
+                entry
+                    .resolve()
+                    .map_err(|error| CatchError::Unresolved(addresses.clone(), error))?;
                 if let Some(other) = entries
                     .iter()
                     .find(|other| other.catch != index && other.collides_with(&entry))
                 {
-                    return Err(format!(
-                        "--catch {} and --catch {addresses} have the same address, but a connection can go to only one gate",
-                        other.addresses
+                    return Err(CatchError::SameAddress(
+                        other.addresses.clone(),
+                        addresses.clone(),
                     ));
                 }
                 entries.push(entry);

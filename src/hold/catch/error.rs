@@ -1,0 +1,43 @@
+//! Why `--catch` can't begin. No message shows text that could not be read: it may be a part of a login.
+
+use std::io;
+
+use crate::base::addresses::Addresses;
+use crate::endpoint::UrlError;
+use crate::hold::Stop;
+
+/// The arguments are wrong, or don't fit this machine.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::hold) enum CatchError {
+    #[error(
+        "--catch needs ADDRESS[,ADDRESS…]=URL, where each ADDRESS is HOST:PORT, CIDR:PORT or *:PORT, \
+        for example kafka-1:9092,kafka-2:9092=tcp://gate:7000/events"
+    )]
+    Form,
+    #[error("--catch {0}: {1}")]
+    Gate(Addresses, #[source] UrlError),
+    #[error("--catch {0} lacks the resource, as tcp://gate:7000/events")]
+    NoResource(Addresses),
+    #[error(
+        "--catch {0} would send the traffic of many hosts to one store; name that store as HOST:PORT, \
+        or use a tcp:// listener with upstream.destinations"
+    )]
+    ManyHosts(Addresses),
+    #[error("--catch {0}: the name can't be resolved: {1}. Correct it, or give CIDR:PORT or *:PORT")]
+    Unresolved(Addresses, #[source] io::Error),
+    #[error("--catch {0} and --catch {1} have the same address, but a connection can go to only one gate")]
+    SameAddress(Addresses, Addresses),
+    #[error("--catch can't work here: {0}. Use --via in its place")]
+    Unsupported(#[from] io::Error),
+    #[error(
+        "--catch can't work here: the system forbids the call {0}. Use --via in its place, or allow that call. \
+        Under systemd, add the line SystemCallFilter={0} below the unit's other filters"
+    )]
+    Forbidden(&'static str),
+}
+
+impl From<CatchError> for Stop {
+    fn from(error: CatchError) -> Stop {
+        Stop::failed(error.to_string())
+    }
+}
