@@ -3,7 +3,7 @@
 # Tested with Hadoop 3.4.2, without Kerberos and TLS. The job keeps its addresses:
 #
 #   fencegate hold --lock etcd://127.0.0.1:2379/nightly --claim tcp://127.0.0.1:7002/hdfs \
-#     --catch '*:8020,*:9870,*:9866,*:9867,*:9864=tcp://127.0.0.1:7002/hdfs' -- ./nightly.sh
+#     --catch '*:8020,*:9870,*:9866,*:9867,*:9864=tcp://127.0.0.1:7002/hdfs' --direct none -- ./nightly.sh
 #
 # A file that an older holder was writing stays open, and its length is not final. Call recoverLease, and wait until
 # the file is closed, before you read it or append to it. A WebHDFS upload that is cut keeps its first part.

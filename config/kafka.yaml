@@ -2,7 +2,7 @@
 # fencegate in front of a Kafka cluster. Brokers and clients keep their addresses. docs/clusters.md explains how.
 #
 #   fencegate hold --lock etcd://127.0.0.1:2379/nightly --claim tcp://127.0.0.1:7002/events \
-#       --catch '*:9092=tcp://127.0.0.1:7002/events' -- ./nightly.sh
+#       --catch '*:9092=tcp://127.0.0.1:7002/events' --direct none -- ./nightly.sh
 version: 1
 store: { kind: file, path: ./fencegate-data }
 

@@ -1,7 +1,7 @@
 # yaml-language-server: $schema=./fencegate.schema.json
 # fencegate in front of an OpenSearch cluster whose clients find the nodes by sniffing (docs/clusters.md):
 #   fencegate hold --lock etcd://127.0.0.1:2379/nightly --claim tcp://127.0.0.1:7002/opensearch \
-#       --catch '*:9200=tcp://127.0.0.1:7002/opensearch' -- ./nightly.sh
+#       --catch '*:9200=tcp://127.0.0.1:7002/opensearch' --direct none -- ./nightly.sh
 version: 1
 store: { kind: file, path: ./fencegate-data }
 

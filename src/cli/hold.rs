@@ -15,14 +15,14 @@ use crate::hold::{self, DEFAULT_HEADER, Options, Wanted};
 #[derive(clap::Args)]
 #[command(
     after_help = "Exit codes: the command's own, or 128 plus the signal's number if a signal ended it; 75 another process has \
-    the lock; 76 the lock was lost, the term has ended, the gate refused a claim or a write, or the command was unprotected under --strict; 125 hold itself failed; 126 the command can't be run; 127 the command \
+    the lock; 76 the lock was lost, the term has ended, the gate refused a claim or a write, --direct refused a connection, or the command was unprotected under --strict; 125 hold itself failed; 126 the command can't be run; 127 the command \
     doesn't exist."
 )]
 pub(super) struct Arguments {
     #[command(flatten)]
     common: Common,
     /// Don't warn that there is no --via or --catch: the command sends its token by itself, or needs none.
-    #[arg(long, conflicts_with_all = ["strict", "via", "catch"])]
+    #[arg(long, conflicts_with_all = ["strict", "via", "catch", "direct"])]
     no_via: bool,
     /// The command and its arguments.
     #[arg(required = true, last = true, value_name = "COMMAND")]
@@ -94,6 +94,10 @@ pub(super) struct Common {
     /// TLS pass unchanged.
     #[arg(long, value_name = "ADDRESS[,ADDRESS...]=URL")]
     catch: Vec<String>,
+    /// The other servers that the command may reach at a port of --catch, or `none`. A connection to any other
+    /// uncaught address at such a port then fails, and exit code 0 becomes 76.
+    #[arg(long, value_name = "ADDRESS[,ADDRESS...]", requires = "catch")]
+    direct: Vec<String>,
     /// The header field from which the gate's rules read the token. Another name than the default also
     /// replaces PostgreSQL's option fencegate.token and MySQL's connection attribute fencing_token.
     #[arg(long, value_name = "NAME", default_value = DEFAULT_HEADER)]
@@ -113,8 +117,16 @@ struct Locks {
     has_default_ttl: bool,
 }
 
+#[derive(Debug, thiserror::Error)]
+enum MisplacedName {
+    #[error("with several --lock, put each --name and --lock-name after its --lock")]
+    BeforeLock,
+    #[error("one lock has --lock-name twice; put each after its --lock or --name")]
+    Twice,
+}
+
 impl Locks {
-    fn read(matches: &ArgMatches) -> Result<Locks, String> {
+    fn read(matches: &ArgMatches) -> Result<Locks, MisplacedName> {
         let given = |id: &'static str| {
             let values = matches.get_many::<String>(id).into_iter().flatten();
             let places = matches.indices_of(id).into_iter().flatten();
@@ -139,20 +151,14 @@ impl Locks {
         for (_, id, value) in all {
             match (id, locks.last_mut()) {
                 ("lock" | "barrier" | "follow", _) => locks.push(new(value, None)),
-                (_, None) => {
-                    return Err(
-                        "with several --lock, put each --name and --lock-name after its --lock".into(),
-                    );
-                }
+                (_, None) => return Err(MisplacedName::BeforeLock),
                 ("name", Some(last)) if last.name.is_none() => last.name = Some(value),
                 ("name", Some(last)) => {
                     let url = last.url.clone();
                     locks.push(new(url, Some(value)));
                 }
                 (_, Some(last)) if last.lock_name.is_none() => last.lock_name = Some(value),
-                (_, Some(_)) => {
-                    return Err("one lock has --lock-name twice; put each after its --lock or --name".into());
-                }
+                (_, Some(_)) => return Err(MisplacedName::Twice),
             }
         }
         Ok(Locks {
@@ -164,7 +170,7 @@ impl Locks {
 
 impl clap::FromArgMatches for Locks {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Locks, Error> {
-        Locks::read(matches).map_err(|message| Error::raw(ErrorKind::ArgumentConflict, message))
+        Locks::read(matches).map_err(|error| Error::raw(ErrorKind::ArgumentConflict, error))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), Error> {
@@ -209,6 +215,7 @@ impl Common {
             grace: self.grace,
             via: self.via,
             catch: self.catch,
+            direct: self.direct,
             header: self.header,
             claim: self.claim,
             strict: self.strict,

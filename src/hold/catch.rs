@@ -3,29 +3,36 @@
 //!
 //! A seccomp filter (`filter.rs`) stops each `connect` of the job, and the kernel reports it (`calls.rs`). A thread
 //! (`supervisor.rs`) looks the address up (`table.rs`). If it is caught, the thread connects the job's own socket
-//! (`sockets.rs`) to a local port. All other calls go on unchanged.
+//! (`sockets.rs`) to a local port. All other calls go on unchanged, unless `--direct` refuses them (`direct.rs`).
 
 mod calls;
+mod direct;
 mod error;
 mod filter;
+mod old_addresses;
+mod servers;
 mod sockets;
 mod supervisor;
 mod table;
 
 use std::io;
 use std::process::{Child, Command};
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
 
 use self::calls::Calls;
+pub(super) use self::direct::Direct;
 use self::error::CatchError;
+use self::old_addresses::OldAddresses;
 use self::sockets::Sockets;
-use self::supervisor::Supervisor;
+use self::supervisor::{Findings, Supervisor};
 use self::table::Table;
 use super::system_calls::is_fatal;
 use super::via::CaughtPorts;
+use super::{LOST, Stop};
 use crate::base::addresses::Addresses;
 use crate::endpoint::{Endpoint, Protocol};
 
@@ -41,6 +48,7 @@ pub(super) struct Catcher {
     commands: Sender<Command>,
     children: Receiver<io::Result<Child>>,
     ports: Sender<CaughtPorts>,
+    findings: Findings,
 }
 
 impl Catch {
@@ -70,8 +78,9 @@ impl Catch {
 
 impl Catcher {
     /// Does everything that this system could refuse, so that `hold` fails before it takes a lock.
-    pub(super) fn new(catches: &[Catch]) -> Result<Catcher, CatchError> {
+    pub(super) fn new(catches: &[Catch], direct: Option<&Direct>) -> Result<Catcher, CatchError> {
         let table = Table::new(catches)?;
+        let allowed = direct.map(|direct| direct.resolve(&table)).transpose()?;
         for (call, name) in [
             (libc::SYS_seccomp, "seccomp"),
             (libc::SYS_process_vm_readv, "process_vm_readv"),
@@ -93,16 +102,22 @@ impl Catcher {
             }
         })?;
         let calls = Calls::new(listener.recv().map_err(io::Error::other)??)?;
+        let findings = Findings {
+            unlisted: Arc::default(),
+            old_addresses: OldAddresses::start()?,
+        };
+        let shared = findings.clone();
         // It serves until the process ends, because a job that is being ended still makes other connections.
         thread::Builder::new().spawn(move || {
             if let Ok(ports) = opened.recv() {
-                Supervisor::new(table, sockets, ports).serve(&calls);
+                Supervisor::new(table, allowed, sockets, ports, shared).serve(&calls);
             }
         })?;
         Ok(Catcher {
             commands,
             children,
             ports,
+            findings,
         })
     }
 
@@ -117,6 +132,19 @@ impl Catcher {
         limit.current = limit.maximum;
         let _best_effort = setrlimit(Resource::Nofile, limit);
         child
+    }
+
+    /// A command that `--direct` has refused a connection has not succeeded. This may block for a resolver, so it
+    /// is called when no lease is left to renew.
+    pub(super) fn after_job(&self, outcome: Result<u8, Stop>) -> Result<u8, Stop> {
+        self.findings.old_addresses.finish();
+        match (outcome, self.findings.unlisted.get()) {
+            (Ok(0), Some(unlisted)) => Err(Stop::new(
+                LOST,
+                format!("the command has reported success, but {unlisted}"),
+            )),
+            (outcome, _) => outcome,
+        }
     }
 }
 

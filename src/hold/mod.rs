@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use self::catch::{Catch, Catcher};
+use self::catch::{Catch, Catcher, Direct};
 use self::choice::Chosen;
 pub(crate) use self::choice::Wanted;
 use self::claim::Claim;
@@ -74,6 +74,7 @@ pub(crate) struct Options {
     pub(crate) grace: Option<Duration>,
     pub(crate) via: Vec<String>,
     pub(crate) catch: Vec<String>,
+    pub(crate) direct: Vec<String>,
     pub(crate) header: String,
     pub(crate) claim: Vec<String>,
     pub(crate) strict: bool,
@@ -106,6 +107,7 @@ struct Plan<'a> {
     lease: Lease,
     vias: Vec<Via>,
     catches: Vec<Catch>,
+    direct: Option<Direct>,
     catcher: Option<Catcher>,
     claims: Vec<Claim>,
 }
@@ -138,7 +140,7 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
         Signals::new().map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
     let mut plan = Plan::new(options).map_err(Stop::failed)?;
     if !plan.catches.is_empty() {
-        plan.catcher = Some(Catcher::new(&plan.catches)?);
+        plan.catcher = Some(Catcher::new(&plan.catches, plan.direct.as_ref())?);
     }
     let checking = async {
         flush::warn(&plan).await;
@@ -156,6 +158,10 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
             })
             .await
         }
+    };
+    let code = match &plan.catcher {
+        Some(catcher) => catcher.after_job(code),
+        None => code,
     };
     strict::after_job(&plan, code?).await
 }
@@ -283,6 +289,7 @@ impl Plan<'_> {
             vias,
             claims: claims.collect::<Result<_, _>>()?,
             catcher: None,
+            direct: Direct::read(&options.direct).map_err(|error| error.to_string())?,
             catches,
         })
     }

@@ -115,7 +115,7 @@ class Trial:
         hold = []
         if route != Route.DIRECT:
             gate = f"tcp://{self.hosts.gate.address}:{GATE_PORT}/{self.store.resource}"
-            way = ["--catch", f"{self.store.catch}={gate}"] if route == Route.CAUGHT else ["--via", f"ADDRESS={gate}"]
+            way = ["--catch", f"{self.store.catch}={gate}", "--direct=none"] if route == Route.CAUGHT else ["--via", f"ADDRESS={gate}"]
             if claim or (self.client.needs_claim and route == Route.CAUGHT):
                 way += ["--claim", gate]
             lock = ["--lock", f"etcd://{self.stage.etcd.address}:2379/{self.label}", "--ttl", f"{ttl}s", "--grace", "2s"]

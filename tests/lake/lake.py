@@ -127,8 +127,9 @@ class Lake:
 
     def hold(self, *options):
         way = f"--catch={self.store.removeprefix('http://')}" if self.way == "caught" else "--via=AWS_ENDPOINT_URL"
+        direct = ["--direct=none"] if self.way == "caught" else []
         # With the default ttl, a busy machine could cost a job its lock.
-        return [self.options.program, "hold", *options, "--ttl", "60s", f"{way}={self.gate}", "--"]
+        return [self.options.program, "hold", *options, *direct, "--ttl", "60s", f"{way}={self.gate}", "--"]
 
     def environment(self, folder):
         if self.way == "keys":

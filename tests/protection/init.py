@@ -125,7 +125,7 @@ class Steps:
     def as_holder(self, token, script, catch=None, via=0):
         """A command that runs the script with this token, and with one of the printed gates in $URL or behind an address."""
         url = re.findall(r"--via \w+=(\S+)", self.hold)[via]
-        way = f"--catch {catch}={url}" if catch else f"--via URL={url}"
+        way = f"--catch {catch}={url} --direct none" if catch else f"--via URL={url}"
         return f"fencegate hold --lock 'exec:echo {token}' --lock-name nightly {way} -- sh -ec {shlex.quote(script)}"
 
     def lines(self, *starts):

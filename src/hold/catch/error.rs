@@ -27,6 +27,14 @@ pub(in crate::hold) enum CatchError {
     Unresolved(Addresses, #[source] io::Error),
     #[error("--catch {0} and --catch {1} have the same address, but a connection can go to only one gate")]
     SameAddress(Addresses, Addresses),
+    #[error(
+        "--direct needs none or ADDRESS[,ADDRESS…], where each ADDRESS is HOST:PORT, CIDR:PORT or *:PORT"
+    )]
+    DirectForm,
+    #[error("--direct has both none and addresses; remove none")]
+    NoneWithAddresses,
+    #[error("--direct {0}: the name can't be resolved: {1}. Correct it, or give CIDR:PORT")]
+    DirectUnresolved(Addresses, #[source] io::Error),
     #[error("--catch can't work here: {0}. Use --via in its place")]
     Unsupported(#[from] io::Error),
     #[error(

@@ -3,9 +3,11 @@
 use std::collections::HashSet;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::calls::{Call, Calls, Reply};
+use super::direct::{Allowed, Unlisted};
+use super::old_addresses::OldAddresses;
 use super::sockets::{self, Sockets};
 use super::table::Table;
 use crate::base::addresses::canonical;
@@ -14,19 +16,37 @@ use crate::hold::via::{Caught, CaughtPorts};
 
 pub(super) struct Supervisor {
     table: Table,
+    /// `None` without `--direct`.
+    allowed: Option<Allowed>,
     sockets: Sockets,
     ports: CaughtPorts,
+    findings: Findings,
     warnings: HashSet<String>,
 }
 
+/// What `hold` needs to know after the job.
+#[derive(Clone)]
+pub(super) struct Findings {
+    /// The first connection that `--direct` has refused.
+    pub(super) unlisted: Arc<OnceLock<Unlisted>>,
+    pub(super) old_addresses: Arc<OldAddresses>,
+}
+
 impl Supervisor {
-    pub(super) fn new(table: Table, sockets: Sockets, ports: CaughtPorts) -> Supervisor {
-        let warnings = HashSet::new();
+    pub(super) fn new(
+        table: Table,
+        allowed: Option<Allowed>,
+        sockets: Sockets,
+        ports: CaughtPorts,
+        findings: Findings,
+    ) -> Supervisor {
         Supervisor {
             table,
+            allowed,
             sockets,
             ports,
-            warnings,
+            findings,
+            warnings: HashSet::new(),
         }
     }
 
@@ -62,9 +82,16 @@ impl Supervisor {
             && !sockets::is_for_datagrams(call)?
         {
             if let Some(caught) = self.table.find(address) {
+                if let Some(used) = self.table.by_name(address) {
+                    self.findings.old_addresses.check_soon(used);
+                }
                 return self.redirect(call, caught);
             }
-            self.warn_of_near_miss(address);
+            if let Err(unlisted) = self.check_uncaught(address) {
+                self.warn(format!("the command may fail: {unlisted}"));
+                let _only_the_first = self.findings.unlisted.set(unlisted);
+                return Ok(REFUSED);
+            }
         }
         self.sockets.release(call);
         Ok(Reply::Continue)
@@ -128,10 +155,19 @@ impl Supervisor {
         error.into()
     }
 
-    fn warn_of_near_miss(&mut self, address: SocketAddr) {
+    /// Decides on an address that only shares its port with a caught one.
+    fn check_uncaught(&mut self, address: SocketAddr) -> Result<(), Unlisted> {
+        if self.ports.is_own(address) {
+            return Ok(());
+        }
+        if let Some(allowed) = &mut self.allowed {
+            return allowed.check(address);
+        }
         self.warn(format!(
-            "the command connects to {address}, which has a port of --catch but is not caught; if that is the store, these writes are not protected"
+            "the command connects to {address}, which has a port of --catch but is not caught; if that is the store, \
+            these writes are not protected. With --direct none, such a connection fails"
         ));
+        Ok(())
     }
 
     fn warn(&mut self, text: String) {

@@ -1,13 +1,14 @@
 //! Finds the `--catch` for an address.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
-use std::io;
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use super::old_addresses::Used;
+use super::servers::Servers;
 use super::{Catch, CatchError};
-use crate::base::addresses::{Addresses, Hosts, canonical};
+use crate::base::addresses::{Addresses, Hosts};
 use crate::hold::via::Caught;
 use crate::wire::destination::Destination;
 
@@ -19,9 +20,7 @@ pub(super) struct Table {
 }
 
 struct Entry {
-    addresses: Addresses,
-    /// All addresses that its name has had. The job may still use an old one.
-    resolved: HashSet<SocketAddr>,
+    servers: Servers,
     /// The index of its `--catch`.
     catch: usize,
     /// No other host is caught for its gate.
@@ -41,28 +40,26 @@ impl Table {
                     .flat_map(|other| &other.addresses)
             };
             for addresses in &catch.addresses {
-                let mut entry = Entry {
-                    addresses: addresses.clone(),
-                    resolved: HashSet::new(),
+                let servers = Servers::look_up(addresses)
+                    .map_err(|error| CatchError::Unresolved(addresses.clone(), error))?;
+                let entry = Entry {
+                    servers,
                     catch: index,
                     is_only: addresses.is_one_host() && for_gate().all(|other| other == addresses),
                 };
-                entry
-                    .resolve()
-                    .map_err(|error| CatchError::Unresolved(addresses.clone(), error))?;
                 if let Some(other) = entries
                     .iter()
-                    .find(|other| other.catch != index && other.collides_with(&entry))
+                    .find(|other| other.catch != index && other.servers.collides_with(&entry.servers))
                 {
                     return Err(CatchError::SameAddress(
-                        other.addresses.clone(),
+                        other.servers.given.clone(),
                         addresses.clone(),
                     ));
                 }
                 entries.push(entry);
             }
         }
-        entries.sort_by_key(|entry| match entry.addresses.hosts {
+        entries.sort_by_key(|entry| match entry.servers.given.hosts {
             Hosts::Ip(_) | Hosts::Name(_) => Reverse(Some(u8::MAX)),
             Hosts::Network(network) => Reverse(Some(network.prefix_len())),
             Hosts::Any => Reverse(None),
@@ -72,7 +69,7 @@ impl Table {
     }
 
     pub(super) fn has_port(&self, port: u16) -> bool {
-        self.entries.iter().any(|entry| entry.addresses.port == port)
+        self.entries.iter().any(|entry| entry.servers.given.port == port)
     }
 
     /// If no host has this canonical address, the names are resolved again first: a node may have moved.
@@ -80,19 +77,16 @@ impl Table {
         self.missed.retain(|_, at| at.elapsed() < MISS_LASTS);
         let is_known = self
             .entry(address)
-            .is_some_and(|entry| entry.addresses.is_one_host());
+            .is_some_and(|entry| entry.servers.given.is_one_host());
         if !is_known && !self.missed.contains_key(&address) {
-            for entry in self
-                .entries
-                .iter_mut()
-                .filter(|entry| entry.addresses.port == address.port())
-            {
-                let _keeps_its_addresses = entry.resolve();
+            for entry in &mut self.entries {
+                entry.servers.refresh(address.port());
             }
             self.missed.insert(address, Instant::now());
         }
         let entry = self.entry(address)?;
         let other_family = entry
+            .servers
             .resolved
             .iter()
             .find(|other| other.is_ipv4() != address.is_ipv4());
@@ -100,40 +94,43 @@ impl Table {
         Some(Caught {
             catch: entry.catch,
             destination: Destination { address, is_only },
-            fallback: other_family.copied().filter(|_| entry.resolved.len() == 2),
+            fallback: other_family
+                .copied()
+                .filter(|_| entry.servers.resolved.len() == 2),
         })
     }
 
+    /// `None` unless this address is caught because a name has had it.
+    pub(super) fn by_name(&self, address: SocketAddr) -> Option<Used> {
+        let entry = self.entry(address)?;
+        let name = &entry.servers.given;
+        let others = self
+            .entries
+            .iter()
+            .filter(|other| other.catch == entry.catch)
+            .map(|other| &other.servers.given)
+            .filter(|other| other.port == name.port && *other != name);
+        name.name().is_some().then(|| Used {
+            address,
+            name: name.clone(),
+            others: others.cloned().collect(),
+        })
+    }
+
+    /// The caught addresses that include one of these hosts, or this whole network.
+    pub(super) fn covering(&self, servers: &Servers) -> Option<&Addresses> {
+        let covers = |caught: &&Servers| match (&caught.given.hosts, &servers.given.hosts) {
+            _ if caught.given.port != servers.given.port => false,
+            (Hosts::Any, _) => true,
+            (Hosts::Network(outer), Hosts::Network(inner)) => outer.contains(inner),
+            _ => servers.resolved.iter().any(|address| caught.contains(*address)),
+        };
+        let caught = self.entries.iter().map(|entry| &entry.servers).find(covers)?;
+        Some(&caught.given)
+    }
+
     fn entry(&self, address: SocketAddr) -> Option<&Entry> {
-        self.entries.iter().find(|entry| entry.contains(address))
-    }
-}
-
-impl Entry {
-    fn resolve(&mut self) -> io::Result<()> {
-        let port = self.addresses.port;
-        match &self.addresses.hosts {
-            // curl and browsers know both addresses of this name without a resolver.
-            Hosts::Name(name) if name == "localhost" => {
-                self.resolved = [([0_u8; 4], port).into(), ([0_u8; 16], port).into()]
-                    .map(canonical)
-                    .into();
-            }
-            Hosts::Name(name) => self
-                .resolved
-                .extend((&**name, port).to_socket_addrs()?.map(canonical)),
-            Hosts::Ip(ip) => self.resolved = [(*ip, port).into()].into(),
-            Hosts::Network(_) | Hosts::Any => {}
-        }
-        Ok(())
-    }
-
-    fn contains(&self, address: SocketAddr) -> bool {
-        self.addresses.contains(address) || self.resolved.contains(&address)
-    }
-
-    fn collides_with(&self, other: &Entry) -> bool {
-        self.addresses == other.addresses || !self.resolved.is_disjoint(&other.resolved)
+        self.entries.iter().find(|entry| entry.servers.contains(address))
     }
 }
 

@@ -26,12 +26,19 @@ pub(in crate::hold) struct CaughtPorts {
 
 impl CaughtPorts {
     pub(super) fn new(patterns: Vec<Arc<Port>>) -> CaughtPorts {
-        let (open, runtime) = (HashMap::new(), Handle::current());
         CaughtPorts {
             patterns,
-            open,
-            runtime,
+            open: HashMap::new(),
+            runtime: Handle::current(),
         }
+    }
+
+    /// Whether this is a local port of `--via` or `--catch`. The system may have given it the number of a caught port.
+    pub(in crate::hold) fn is_own(&self, address: SocketAddr) -> bool {
+        let number = address.port();
+        let is_of_via = self.patterns.iter().any(|pattern| pattern.nodes.has(number));
+        let is_of_catch = self.open.values().any(|port| port.number == number);
+        address.ip() == Ipv4Addr::LOCALHOST && (is_of_via || is_of_catch)
     }
 
     /// Connects a socket of the job, which must not block, to the port for this address.

@@ -44,6 +44,10 @@ impl NodePorts {
             .insert((port.variable.clone(), host, number), port.number);
     }
 
+    pub(super) fn has(&self, number: u16) -> bool {
+        self.numbers.lock().values().any(|own| *own == number)
+    }
+
     pub(super) fn have_ended(&self) -> bool {
         self.accepting.lock().is_none()
     }

@@ -1,0 +1,73 @@
+//! `--direct`: the other servers that the job may reach at a caught port. It never exempts a caught address.
+
+use std::net::SocketAddr;
+
+use super::servers::Servers;
+use super::table::Table;
+use super::{CatchError, items};
+use crate::base::addresses::Addresses;
+use crate::hold::say::say;
+
+/// The addresses of all `--direct` together.
+pub(in crate::hold) struct Direct(Vec<Addresses>);
+
+/// The same with their names resolved.
+pub(super) struct Allowed(Vec<Servers>);
+
+/// The job has tried to connect to an address that neither option names.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "its connection to {address} was refused, because neither --catch nor --direct names that address. If it is \
+    another server, name it in --direct. If it is the store, add it to --catch. If the store's addresses change all \
+    the time, use --via, or --catch '*:{}=tcp://GATE:PORT/RESOURCE' with the store's network in the listener's \
+    upstream.destinations",
+    address.port()
+)]
+pub(super) struct Unlisted {
+    pub(super) address: SocketAddr,
+}
+
+impl Direct {
+    /// `None` if the option isn't given.
+    pub(in crate::hold) fn read(lists: &[String]) -> Result<Option<Direct>, CatchError> {
+        let all = lists.iter().flat_map(|list| items(list));
+        let (nones, others): (Vec<_>, Vec<_>) = all.partition(|item| *item == "none");
+        let addresses: Option<Vec<_>> = others.into_iter().map(Addresses::read).collect();
+        let addresses = addresses.ok_or(CatchError::DirectForm)?;
+        if !nones.is_empty() && !addresses.is_empty() {
+            return Err(CatchError::NoneWithAddresses);
+        }
+        Ok((!lists.is_empty()).then_some(Direct(addresses)))
+    }
+
+    pub(super) fn resolve(&self, table: &Table) -> Result<Allowed, CatchError> {
+        let mut all = Vec::new();
+        for given in &self.0 {
+            let servers = Servers::look_up(given)
+                .map_err(|error| CatchError::DirectUnresolved(given.clone(), error))?;
+            if let Some(caught) = table.covering(&servers) {
+                say!(
+                    "warning: --direct {given} still goes to the gate, because of --catch {caught}; if it is another server, catch only the store's addresses"
+                );
+            }
+            all.push(servers);
+        }
+        Ok(Allowed(all))
+    }
+}
+
+impl Allowed {
+    /// If no server has this canonical address, the names are resolved again first.
+    pub(super) fn check(&mut self, address: SocketAddr) -> Result<(), Unlisted> {
+        if self.0.iter().any(|servers| servers.contains(address)) {
+            return Ok(());
+        }
+        for servers in &mut self.0 {
+            servers.refresh(address.port());
+            if servers.contains(address) {
+                return Ok(());
+            }
+        }
+        Err(Unlisted { address })
+    }
+}

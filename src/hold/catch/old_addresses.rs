@@ -1,0 +1,137 @@
+//! Warns when the job uses an address that a caught name no longer has. The address stays caught, because clients
+//! cache it. But another server may have got it, and that server's traffic then goes to the store.
+//!
+//! A separate thread looks the name up after the connection, so neither the job nor the lease waits for a resolver.
+
+use std::collections::HashSet;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::servers::Servers;
+use crate::base::addresses::Addresses;
+use crate::hold::say::say;
+
+#[derive(Default)]
+pub(super) struct OldAddresses {
+    queue: Mutex<Queue>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct Queue {
+    /// One entry for each address at most, and the number of caught addresses is limited.
+    waiting: Vec<Used>,
+    /// The entries whose names are being looked up.
+    asked: Vec<Used>,
+    /// These have had their warning.
+    old: HashSet<SocketAddr>,
+    has_job_ended: bool,
+}
+
+/// An address that the job has connected to.
+#[derive(Clone)]
+pub(super) struct Used {
+    pub(super) address: SocketAddr,
+    /// The name for which it is caught.
+    pub(super) name: Addresses,
+    /// The rest of that `--catch`. The nodes of a cluster may exchange their addresses.
+    pub(super) others: Vec<Addresses>,
+}
+
+impl OldAddresses {
+    /// The thread ends with the process, because a lookup can't be cancelled.
+    pub(super) fn start() -> io::Result<Arc<OldAddresses>> {
+        let shared = Arc::new(OldAddresses::default());
+        let own = Arc::clone(&shared);
+        thread::Builder::new().spawn(move || own.serve())?;
+        Ok(shared)
+    }
+
+    pub(super) fn check_soon(&self, used: Used) {
+        let mut queue = self.queue.lock();
+        let is_waiting = queue.waiting.iter().any(|other| other.address == used.address);
+        if !is_waiting && !queue.old.contains(&used.address) {
+            queue.waiting.push(used);
+            self.changed.notify_all();
+        }
+    }
+
+    /// Blocks until the last connections are checked, for at most [`FINISH_MAX`].
+    pub(super) fn finish(&self) {
+        let mut queue = self.queue.lock();
+        queue.has_job_ended = true;
+        self.changed.notify_all();
+        self.changed
+            .wait_while_for(&mut queue, |queue| queue.unchecked().is_some(), FINISH_MAX);
+        if let Some(used) = queue.unchecked() {
+            used.warn_of_failure(&io::ErrorKind::TimedOut.into());
+        }
+    }
+
+    fn serve(&self) {
+        let mut failed = HashSet::new();
+        let mut paid_until = Instant::now();
+        loop {
+            let pause = paid_until.saturating_duration_since(Instant::now() + INTERVAL * BURST);
+            for used in self.next_round(pause) {
+                match used.is_current() {
+                    Ok(false) if self.queue.lock().old.insert(used.address) => used.warn_of_move(),
+                    Err(error) if failed.insert(used.address) => used.warn_of_failure(&error),
+                    Ok(_) | Err(_) => {}
+                }
+            }
+            paid_until = paid_until.max(Instant::now()) + INTERVAL;
+        }
+    }
+
+    fn next_round(&self, pause: Duration) -> Vec<Used> {
+        let mut queue = self.queue.lock();
+        queue.asked.clear();
+        self.changed.notify_all();
+        self.changed
+            .wait_while_for(&mut queue, |queue| !queue.has_job_ended, pause);
+        self.changed
+            .wait_while(&mut queue, |queue| queue.waiting.is_empty());
+        queue.asked = std::mem::take(&mut queue.waiting);
+        queue.asked.clone()
+    }
+}
+
+impl Queue {
+    fn unchecked(&self) -> Option<&Used> {
+        self.asked.last().or(self.waiting.first())
+    }
+}
+
+impl Used {
+    fn is_current(&self) -> io::Result<bool> {
+        let has_it = |given| Servers::look_up(given).map(|servers| servers.contains(self.address));
+        Ok(has_it(&self.name)? || self.others.iter().any(|other| matches!(has_it(other), Ok(true))))
+    }
+
+    fn warn_of_move(&self) {
+        let Used { address, name, .. } = self;
+        say!(
+            "warning: the command connects to {address}, an address that {name} no longer has. It stays caught, so if \
+            another server has it now, that server's writes can land in the store. Start hold again after a store has moved"
+        );
+    }
+
+    fn warn_of_failure(&self, error: &io::Error) {
+        let Used { address, name, .. } = self;
+        say!(
+            "warning: the command connects to {address}, and hold can't tell whether {name} still has that address: \
+            {error}. It stays caught. Check the name and the resolver"
+        );
+    }
+}
+
+/// After [`BURST`] rounds of lookups in a row, the resolver gets one round in this time.
+const INTERVAL: Duration = Duration::from_secs(1);
+const BURST: u32 = 20;
+const FINISH_MAX: Duration = Duration::from_secs(3);
