@@ -27,7 +27,7 @@ def databases():
     steps = Steps.begin(INIT + "postgres://job@store/new postgres://job@store/own", "")
     assert "new doesn't exist yet" in steps.text and "refuses these databases: closed, second." in steps.text, steps.text
     scripts = ["pg_dump -Fc -f dump own", "createdb new", "pg_restore -d new dump", "pg_restore -cC -d postgres dump"]
-    scripts += ["createdb -T new test_new", "psql test_new -c 'TABLE t'", "dropdb test_new"]
+    scripts += ["createdb -T new test_new", "psql test_new -c 'TABLE t'", "dropdb test_new", "dropdb new", "createdb new"]
     only_for_the_holder(steps, [f"PGHOST=store PGUSER=job {script}" for script in scripts], "store:5432")
     sh(STORE, f"{PSQL} new", steps.preparation)
     assert "permission denied" in sh(JOB1, "! psql postgres://other@store/new_locks 2>&1")
@@ -46,6 +46,8 @@ def databases():
     sh(JOB1, steps.as_holder(3, client + "second -e 'INSERT INTO t VALUES (3)'", via=1))
     assert attempt(STORE, running).returncode != 0 and old.wait(PATIENCE) != 0
     assert sh(STORE, f"{MARIADB} -Ne 'SELECT * FROM second.t'") == "3\n"
+    for order in ["drop", "create"]:
+        sh(JOB1, steps.as_holder(3, f"mariadb-admin -f -h store -u job {order} own", "store:3306"))
 
 
 def redis_and_files():

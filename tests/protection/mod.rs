@@ -1,6 +1,7 @@
 //! Seeing that a job is protected: the warnings of `hold`, `--strict`, `verify` and `init`, with real stores.
 
 mod access;
+mod addresses;
 mod direct;
 mod guides;
 mod init;

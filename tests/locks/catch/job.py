@@ -64,6 +64,12 @@ def peer_again():
     write(session)
 
 
+def as_java():
+    session = socket.create_connection(("::ffff:127.0.0.1", PORT))
+    write(socket.create_connection(session.getpeername()[:2]))
+    write(session)
+
+
 def without_waiting():
     with socket.create_connection(STORE) as session:
         session.sendall(WAY.encode())

@@ -2,6 +2,7 @@
 
 mod programs;
 mod protocols;
+mod systemd;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::process::CommandExt;

@@ -2,9 +2,9 @@
 
 use super::{assert_ends, hold, run};
 use crate::harness::gate::sessions::database;
-use crate::harness::gate::{RULE, RawBackend, Setup};
+use crate::harness::gate::{Front, RULE, RawBackend, Setup};
 use crate::harness::locks::{PASSWORD, Service, postgres_program};
-use crate::harness::redis;
+use crate::harness::{redis, skip};
 
 #[test]
 fn http_gets_the_token_and_keeps_its_host() {
@@ -64,4 +64,45 @@ fn databases_get_the_token_from_clients_without_a_url() {
         assert_ends(job(1, ""), 76, "stale-token");
         assert_ends(job(2, tls), 0, "tcp://");
     }
+}
+
+const STRANGER: &str = "CREATE USER stranger;";
+
+#[test]
+fn mariadb_admin_drops_and_creates_the_database_of_the_url() {
+    drops_and_creates(&Service::mariadb_with(&[], &[], STRANGER));
+}
+
+#[test]
+fn oracles_mysql_drops_and_creates_the_database_of_the_url() {
+    match Service::oracle_with(&[], &[], STRANGER) {
+        Some(server) => drops_and_creates(&server),
+        None => skip("Oracle's MySQL is missing. `.ci/setup` installs it with micromamba"),
+    }
+}
+
+fn drops_and_creates(server: &Service) {
+    let rules = " [{ name: all, match: { database: app }, resource: 'db/{database}', token: { connection_attribute: fencing_token } }]\n";
+    let gate = Setup::rules(rules)
+        .listener("protocol: mysql")
+        .url("tcp://{host}:{port}")
+        .front(Front::Http1)
+        .start(server.port);
+    let catch = format!("127.0.0.1:{}=mysql://127.0.0.1:{}/app", server.port, gate.port);
+    let job = |token: u64, client: &str, words: &str| {
+        let script = format!(
+            "{client} --no-defaults -h 127.0.0.1 -P {} -u me {words}",
+            server.port
+        );
+        run(hold(token, &catch, &script).env("MYSQL_PWD", PASSWORD))
+    };
+    // A user without rights in the database must not raise its mark, whether it exists or not.
+    let stranger = || job(9, "mariadb", "-u stranger --password= -e 'SELECT 1'");
+    assert_ends(stranger(), 1, "ERROR 1044");
+    assert_ends(job(2, "mariadb-admin", "-f drop app"), 0, "dropped");
+    assert_ends(stranger(), 1, "ERROR 1044");
+    assert_ends(job(2, "mariadb", "app -e 'SELECT 1'"), 1, "Unknown database");
+    assert_ends(job(1, "mariadb-admin", "create app || true"), 76, "stale-token");
+    assert_eq!(job(3, "mariadb-admin", "create app"), (0, String::new()));
+    assert_eq!(job(3, "mariadb", "-Ne 'SELECT DATABASE()'"), (0, "app\n".into()));
 }
