@@ -3,7 +3,7 @@
 use super::{assert_ends, hold, run};
 use crate::harness::gate::sessions::database;
 use crate::harness::gate::{Front, RULE, RawBackend, Setup};
-use crate::harness::locks::{PASSWORD, Service, postgres_program};
+use crate::harness::locks::{PASSWORD, Service, oracle_program, postgres_program};
 use crate::harness::{redis, skip};
 
 #[test]
@@ -70,18 +70,25 @@ const STRANGER: &str = "CREATE USER stranger;";
 
 #[test]
 fn mariadb_admin_drops_and_creates_the_database_of_the_url() {
-    drops_and_creates(&Service::mariadb_with(&[], &[], STRANGER));
+    drops_and_creates(
+        &Service::mariadb_with(&[], &[], STRANGER),
+        ["mariadb", "mariadb-admin"].map(String::from),
+    );
 }
 
 #[test]
 fn oracles_mysql_drops_and_creates_the_database_of_the_url() {
     match Service::oracle_with(&[], &[], STRANGER) {
-        Some(server) => drops_and_creates(&server),
+        Some(server) => drops_and_creates(
+            &server,
+            ["mysql", "mysqladmin"].map(|name| oracle_program(name).unwrap()),
+        ),
         None => skip("Oracle's MySQL is missing. `.ci/setup` installs it with micromamba"),
     }
 }
 
-fn drops_and_creates(server: &Service) {
+fn drops_and_creates(server: &Service, clients: [String; 2]) {
+    let [shell, admin] = &clients;
     let rules = " [{ name: all, match: { database: app }, resource: 'db/{database}', token: { connection_attribute: fencing_token } }]\n";
     let gate = Setup::rules(rules)
         .listener("protocol: mysql")
@@ -97,12 +104,12 @@ fn drops_and_creates(server: &Service) {
         run(hold(token, &catch, &script).env("MYSQL_PWD", PASSWORD))
     };
     // A user without rights in the database must not raise its mark, whether it exists or not.
-    let stranger = || job(9, "mariadb", "-u stranger --password= -e 'SELECT 1'");
+    let stranger = || job(9, shell, "-u stranger --password= -e 'SELECT 1'");
     assert_ends(stranger(), 1, "ERROR 1044");
-    assert_ends(job(2, "mariadb-admin", "-f drop app"), 0, "dropped");
+    assert_ends(job(2, admin, "-f drop app"), 0, "dropped");
     assert_ends(stranger(), 1, "ERROR 1044");
-    assert_ends(job(2, "mariadb", "app -e 'SELECT 1'"), 1, "Unknown database");
-    assert_ends(job(1, "mariadb-admin", "create app || true"), 76, "stale-token");
-    assert_eq!(job(3, "mariadb-admin", "create app"), (0, String::new()));
-    assert_eq!(job(3, "mariadb", "-Ne 'SELECT DATABASE()'"), (0, "app\n".into()));
+    assert_ends(job(2, shell, "app -e 'SELECT 1'"), 1, "Unknown database");
+    assert_ends(job(1, admin, "create app || true"), 76, "stale-token");
+    assert_eq!(job(3, admin, "create app"), (0, String::new()));
+    assert_eq!(job(3, shell, "-Ne 'SELECT DATABASE()'"), (0, "app\n".into()));
 }

@@ -69,7 +69,7 @@ fn a_caught_ipv6_socket_needs_no_netlink() {
 
 #[test]
 fn without_netlink_via_takes_an_ipv6_socket_unless_it_is_another_users() {
-    const PUT: &str = "curl -qsf -o /dev/null -XPUT -d x";
+    const PUT: &str = "curl -qsf -m 60 -o /dev/null -XPUT -d x";
     let (store, gate) = start_with(Setup::rules(RULE));
     let via = format!("--via=V=http://127.0.0.1:{}", gate.port);
     let script = format!(
