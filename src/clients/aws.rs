@@ -1,5 +1,6 @@
 //! The job's keys for S3, from the variables and files that the AWS tools read. No service is asked for keys.
 
+use std::path::PathBuf;
 use std::time::SystemTime;
 use std::{fs, io};
 
@@ -13,7 +14,7 @@ use percent_encoding::percent_decode_str;
 use ring::digest::{SHA256, digest};
 
 use crate::base::percent::encoded;
-use crate::clients::variable;
+use crate::endpoint::{variable, variable_os};
 
 pub(crate) struct Keys {
     credentials: Credentials,
@@ -157,7 +158,8 @@ fn in_profile(key: &str) -> Option<String> {
     let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".into());
     let headings = [format!("[{profile}]"), format!("[profile {profile}]")];
     FILES.iter().find_map(|(name, file)| {
-        let path = variable(name).or_else(|| Some(format!("{}/.aws/{file}", variable("HOME")?)))?;
+        let usual = || Some(PathBuf::from(variable_os("HOME")?).join(".aws").join(file));
+        let path = variable_os(name).map(PathBuf::from).or_else(usual)?;
         let text = fs::read_to_string(path).ok()?;
         let section = text
             .lines()

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use super::options::plain;
 use super::tls::{Mode, Tls};
-use super::variable;
 use super::{Endpoint, Login, Protocol, SCHEMES};
+use super::{variable, variable_os};
 use crate::base::url::{Host, is_secret};
 
 impl Endpoint {
@@ -75,7 +75,7 @@ impl Endpoint {
 
     pub(crate) fn named_authority(&self) -> Option<PathBuf> {
         let own = self.places[0].tls_options.ca.clone();
-        own.or(super::variable_os("SSL_CERT_FILE").map(Into::into))
+        own.or(variable_os("SSL_CERT_FILE").map(Into::into))
     }
 
     /// An option that asks for a check which our connections don't make.

@@ -98,7 +98,7 @@ pub(super) fn install(program: &[sock_filter]) -> Result<OwnedFd, CatchError> {
             Some(libc::EBUSY) => {
                 return Err(io::Error::other(
                     "a process can have only one seccomp listener, and an outer hold --catch or the container has it",
- ).into());
+                ).into());
             }
             _ => {
                 return Err(io::Error::other(format!(
