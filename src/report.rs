@@ -5,7 +5,7 @@ mod refusal;
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::refusal::Refusal;
+pub(crate) use self::refusal::{Refusal, RefusalKind};
 use crate::base::percent;
 use crate::wire::report::Fencing;
 

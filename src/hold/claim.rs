@@ -9,6 +9,7 @@ use bytes::Bytes;
 use hyper::Response;
 use tokio::time::{sleep, timeout};
 
+use super::arguments::ArgumentError;
 use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented};
 use super::say::say;
 use super::term::Term;
@@ -17,6 +18,7 @@ use super::{FAILED, LOST, Options, RETRY, SILENT_MAX, Stop};
 use crate::base::Reason;
 use crate::clients::http::{Head, PASSWORD};
 use crate::endpoint::{Endpoint, Protocol};
+use crate::report::{Refusal, RefusalKind};
 use crate::wire::destination::Answer;
 use crate::wire::report::LOGIN_FIELD;
 
@@ -31,20 +33,16 @@ enum Outcome {
     Made,
     Observed,
     Unfenced,
-    /// `why` is `REASON: DETAIL`.
-    Refused {
-        why: String,
-        is_temporary: bool,
-    },
+    Refused(Refusal),
+    /// The gate has refused the login, with this detail.
+    NoLogin(String),
 }
 
 impl Claim {
-    pub(super) fn read(url: &str) -> Result<Claim, String> {
-        let gate = Endpoint::read(url).map_err(|error| format!("--claim: {error}"))?;
+    pub(super) fn read(url: &str) -> Result<Claim, ArgumentError> {
+        let gate = Endpoint::read(url).map_err(ArgumentError::ClaimUrl)?;
         if gate.protocol != Protocol::Http && (gate.protocol != Protocol::Tcp || gate.resource().is_empty()) {
-            return Err(
-                "--claim needs the URL of an HTTP resource, as http://gate:8080/reports/today, or tcp://HOST:PORT/RESOURCE".into(),
-            );
+            return Err(ArgumentError::ClaimWithoutResource);
         }
         Ok(Claim {
             shown: gate.shown().unwrap_or_else(|| "the URL of --claim".into()),
@@ -84,29 +82,32 @@ impl Claim {
                     return Ok(());
                 }
                 Outcome::Unfenced => "no rule fences it, or there is no gate".into(),
-                Outcome::Refused { why, is_temporary } if is_temporary => {
-                    tell_once(format!("{url} can't be claimed yet: {why}"));
+                Outcome::NoLogin(detail) => format!(
+                    "{detail}; put the job's keys into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or its user into the URL and its password into {PASSWORD}"
+                ),
+                Outcome::Refused(refusal) if refusal.kind() == RefusalKind::Temporary => {
+                    tell_once(format!("{url} can't be claimed yet: {refusal}"));
                     sleep(RETRY).await;
                     continue;
                 }
-                Outcome::Refused { why, .. } => why,
+                Outcome::Refused(refusal) => return Err(self.refused(&refusal, term)),
             };
-            let (exit_code, advice) = match why.split(':').next().unwrap_or_default() {
-                "stale-token" if !term.cure(&why).is_empty() => (LOST, term.cure(&why)),
-                "stale-token" => (
-                    LOST,
-                    ". Another lock guards this resource too, or its earlier numbers came from another lock service: \
-                    then `fencegate fences reset` lets the new numbers in. After a restore of the service, use `fences reset-service`",
-                ),
-                "missing-token" => (
-                    FAILED,
-                    "; name the header field that the rule reads with --header",
-                ),
-                other => (FAILED, term.cure(other)),
-            };
-            let message = format!("{url} can't be claimed: {why}{advice}");
-            return Err(Stop::new(exit_code, message));
+            return Err(Stop::failed(format!("{url} can't be claimed: {why}")));
         }
+    }
+
+    fn refused(&self, refusal: &Refusal, term: &Term) -> Stop {
+        let is_stale = refusal.reason == Some(Reason::StaleToken);
+        let advice = if is_stale && !refusal.is_gone_back() {
+            ". Another lock guards this resource too, or its earlier numbers came from another lock service: \
+            then `fencegate fences reset` lets the new numbers in. After a restore of the service, use `fences reset-service`"
+        } else if refusal.reason == Some(Reason::MissingToken) {
+            "; name the header field that the rule reads with --header"
+        } else {
+            term.cure(refusal)
+        };
+        let message = format!("{} can't be claimed: {refusal}{advice}", self.shown);
+        Stop::new(if is_stale { LOST } else { FAILED }, message)
     }
 
     async fn ask(&self, presented: &Presented, header: &str) -> io::Result<Outcome> {
@@ -149,16 +150,8 @@ impl Outcome {
     fn of_http(answer: &Response<Bytes>) -> Outcome {
         let detail = field(answer, "fencegate-detail").unwrap_or_default();
         match field(answer, "fencegate-reason") {
-            Some(reason) => Outcome::Refused {
-                why: format!("{reason}: {detail}"),
-                is_temporary: answer.status() == 503,
-            },
-            None if field(answer, LOGIN_FIELD).is_some() => Outcome::Refused {
-                why: format!(
-                    "{detail}; put the job's keys into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or its user into the URL and its password into {PASSWORD}"
-                ),
-                is_temporary: false,
-            },
+            Some(reason) => Outcome::Refused(Refusal::new(reason.as_ref(), &detail)),
+            None if field(answer, LOGIN_FIELD).is_some() => Outcome::NoLogin(detail.into_owned()),
             None if answer.status() != 204 || field(answer, "fencegate-resource").is_none() => {
                 Outcome::Unfenced
             }
@@ -168,20 +161,11 @@ impl Outcome {
     }
 
     fn of_tcp(answer: Answer) -> Outcome {
-        const TEMPORARY: [Reason; 4] = [
-            Reason::Draining,
-            Reason::StoreUnavailable,
-            Reason::NotOwner,
-            Reason::Overloaded,
-        ];
         match answer {
             Answer::Connected => Outcome::Made,
             Answer::Observed => Outcome::Observed,
             Answer::Elsewhere => Outcome::Unfenced,
-            Answer::Refused(why) => Outcome::Refused {
-                is_temporary: TEMPORARY.iter().any(|reason| why.starts_with(reason.as_str())),
-                why,
-            },
+            Answer::Refused(why) => Outcome::Refused(Refusal::read(&why)),
         }
     }
 }

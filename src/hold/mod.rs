@@ -6,6 +6,7 @@
 //! (`claim.rs`) and runs the command (`job.rs`). If a lock is lost, it closes the ports first, and then ends the
 //! command. With `--follow` it takes no lock, and reads the command's own election (`following.rs`, `term.rs`).
 
+mod arguments;
 mod catch;
 mod choice;
 mod claim;
@@ -35,6 +36,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use self::arguments::ArgumentError;
 use self::catch::{Catch, Catcher, Direct};
 use self::choice::Chosen;
 pub(crate) use self::choice::Wanted;
@@ -138,7 +140,7 @@ pub(crate) fn run(options: &Options) -> ExitCode {
 async fn hold(options: &Options) -> Result<u8, Stop> {
     let mut signals =
         Signals::new().map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
-    let mut plan = Plan::new(options).map_err(Stop::failed)?;
+    let mut plan = Plan::new(options)?;
     if !plan.catches.is_empty() {
         plan.catcher = Some(Catcher::new(&plan.catches, plan.direct.as_ref())?);
     }
@@ -251,31 +253,19 @@ async fn attempt<'l>(
 }
 
 impl Plan<'_> {
-    fn new(options: &Options) -> Result<Plan<'_>, String> {
-        let header = &options.header;
-        if !is_field_name(header) {
-            return Err(format!("--header {header:?} is not the name of a header field"));
-        }
-        let is_header = |name: &&str| header.eq_ignore_ascii_case(name);
-        if RESERVED.iter().any(is_header) {
-            return Err(format!("--header {header} has another meaning in HTTP"));
-        }
-        if [NAME_FIELD, LIST_FIELD, HOLDER_FIELD].iter().any(is_header) {
-            return Err(format!(
-                "--header {header} has another meaning for the gate; choose another field"
-            ));
-        }
+    fn new(options: &Options) -> Result<Plan<'_>, Stop> {
+        check_header(&options.header)?;
         let vias = options.via.iter().map(|via| Via::read(via));
         let vias = vias.collect::<Result<Vec<_>, _>>()?;
         let claims = options.claim.iter().map(|url| Claim::read(url));
         let mut names = HashSet::new();
         if let Some(twice) = vias.iter().find(|via| !names.insert(&via.variable)) {
-            return Err(format!("--via {} is given twice", twice.variable));
+            return Err(ArgumentError::ViaTwice(twice.variable.clone()).into());
         }
         let catches = options.catch.iter().map(|catch| Catch::read(catch));
         let catches = catches
             .collect::<Result<Vec<_>, _>>()
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| Stop::failed(error.to_string()))?;
         let gates = vias.iter().map(|via| &via.gate);
         let gates = gates.chain(catches.iter().map(|catch| &catch.gate));
         for warning in gates.flat_map(|gate| &gate.warnings) {
@@ -285,11 +275,12 @@ impl Plan<'_> {
         Ok(Plan {
             options,
             // An election has no lease of `hold` that the grace has to fit.
-            lease: Lease::new(options.ttl, options.grace.filter(|_| options.identity.is_none()))?,
+            lease: Lease::new(options.ttl, options.grace.filter(|_| options.identity.is_none()))
+                .map_err(Stop::failed)?,
             vias,
             claims: claims.collect::<Result<_, _>>()?,
             catcher: None,
-            direct: Direct::read(&options.direct).map_err(|error| error.to_string())?,
+            direct: Direct::read(&options.direct).map_err(|error| Stop::failed(error.to_string()))?,
             catches,
         })
     }
@@ -302,6 +293,20 @@ impl Plan<'_> {
             .map(|via| (format!("${}", via.variable), &via.gate));
         vias.chain(self.catches.iter().map(|catch| (catch.label(), &catch.gate)))
     }
+}
+
+fn check_header(header: &str) -> Result<(), ArgumentError> {
+    let is_header = |name: &&str| header.eq_ignore_ascii_case(name);
+    if !is_field_name(header) {
+        return Err(ArgumentError::HeaderIsNoName(header.into()));
+    }
+    if RESERVED.iter().any(is_header) {
+        return Err(ArgumentError::HeaderOfHttp(header.into()));
+    }
+    if [NAME_FIELD, LIST_FIELD, HOLDER_FIELD].iter().any(is_header) {
+        return Err(ArgumentError::HeaderOfGate(header.into()));
+    }
+    Ok(())
 }
 
 impl Stop {

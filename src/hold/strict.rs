@@ -7,6 +7,15 @@ use super::via::{NoReport, Question, printable};
 use super::{LOST, Plan, Stop};
 use crate::endpoint::{Endpoint, Protocol};
 
+/// What the hosts of a URL say about the job's protection. The texts are for the user.
+enum Finding {
+    Protected,
+    /// One host can't protect the job.
+    Unprotected(String),
+    /// No host is available.
+    Unknown(String),
+}
+
 /// Fails if the job is known to be unprotected.
 pub(super) async fn before_job(plan: &Plan<'_>) -> Result<(), Stop> {
     let stop = |why: &str| Stop::failed(format!("the command was not started, because of --strict: {why}"));
@@ -14,7 +23,7 @@ pub(super) async fn before_job(plan: &Plan<'_>) -> Result<(), Stop> {
         return Err(stop(NO_WAY));
     }
     for (label, gate) in plan.gates().filter(|_| plan.options.strict) {
-        if let Some(why) = gap(gate).await.unwrap_or_else(Some) {
+        if let Finding::Unprotected(why) | Finding::Unknown(why) = ask(gate).await {
             return Err(stop(&format!("at {label}, {why}")));
         }
     }
@@ -27,7 +36,7 @@ pub(super) async fn after_job(plan: &Plan<'_>, code: u8) -> Result<u8, Stop> {
         if plan.options.strict
             && code == 0
             && !matches!(gate.protocol, Protocol::Http | Protocol::Redis)
-            && let Ok(Some(why)) = gap(gate).await
+            && let Finding::Unprotected(why) = ask(gate).await
         {
             return Err(unprotected(&format!("at {label}, {why}")));
         }
@@ -42,8 +51,7 @@ pub(super) fn unprotected(why: &str) -> Stop {
     )
 }
 
-/// Why a host of this URL can't protect the job. An error says that none of them is available.
-async fn gap(gate: &Endpoint) -> Result<Option<String>, String> {
+async fn ask(gate: &Endpoint) -> Finding {
     let login = gate.login();
     // A path or a key is known only when the job writes it.
     let (name, is_exact) = match gate.protocol {
@@ -80,11 +88,11 @@ async fn gap(gate: &Endpoint) -> Result<Option<String>, String> {
             }
             Err(no_gate) => no_gate.to_string(),
         };
-        return Ok(Some(why));
+        return Finding::Unprotected(why);
     }
     match unavailable.len() == hosts.len() {
-        true => Err(unavailable.join("; ")),
-        false => Ok(None),
+        true => Finding::Unknown(unavailable.join("; ")),
+        false => Finding::Protected,
     }
 }
 

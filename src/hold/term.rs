@@ -16,8 +16,8 @@ use tokio::time::timeout;
 
 use super::presented::{Presented, VARIABLES, holder};
 use crate::base::Reason;
-use crate::base::reason::WENT_BACK;
 use crate::locks::random_id;
+use crate::report::Refusal;
 
 /// The time in which the command has its number.
 #[derive(Debug)]
@@ -129,24 +129,23 @@ impl Term {
         self.follower.as_deref().or(of_locks).unwrap_or_default()
     }
 
-    /// What the user can do about a refusal, as the end of a message. `why` begins with the reason.
-    pub(super) fn cure(&self, why: &str) -> &'static str {
-        let is = |reason: Reason| why.replace(' ', "-").starts_with(reason.as_str());
+    /// What the user can do about a refusal, as the end of a message.
+    pub(super) fn cure(&self, refusal: &Refusal) -> &'static str {
+        let is = |reason: Reason| refusal.reason == Some(reason);
         match self.presented() {
             None if is(Reason::MissingToken) => {
                 ". The command doesn't lead, or --identity doesn't match its name in the election"
             }
-            Some(_) if is(Reason::StaleToken) && why.contains(WENT_BACK) => {
+            Some(_) if refusal.is_gone_back() => {
                 ". If that service was restored or replaced, stop all holders from before that, and run \
                  `fencegate fences reset-service` at the gate"
             }
-            // Without an entry, the gate's text has the cure.
-            Some(_) if is(Reason::WrongLock) && !why.contains("no entry of locks") => match self.follower {
+            Some(_) if is(Reason::WrongLock) => match self.follower {
                 Some(_) => {
                     ". If the gate knows this election under another name, give that name with --lock-name"
                 }
                 None => {
-                    ". Add the resource's lock with another --lock. If hold has it under another name, give the \
+                    ". If hold lacks the resource's lock, add it with another --lock. If hold has it under another name, give the \
                      gate's name for it with --lock-name"
                 }
             },

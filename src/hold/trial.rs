@@ -42,7 +42,7 @@ pub(crate) struct Interruption {
 impl Trial<'_> {
     pub(crate) fn new(options: &Options) -> Result<Trial<'_>, String> {
         say::begin(&options.locks);
-        let plan = Plan::new(options)?;
+        let plan = Plan::new(options).map_err(|stop| stop.message)?;
         let (lock_names, has_tokens) = match &options.identity {
             Some(pattern) => (
                 choice::follow(options, pattern)

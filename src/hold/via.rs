@@ -47,6 +47,7 @@ pub(crate) use self::question::{NoReport, OwnPort, Question};
 use self::refusals::Refusals;
 pub(super) use self::refusals::printable;
 pub(super) use self::tcp_node::claim as claim_over_tcp;
+use super::arguments::ArgumentError;
 use super::presented::VARIABLES;
 use super::say::say;
 use super::term::{FOLLOWER, Term};
@@ -117,32 +118,26 @@ pub(super) struct Caught {
 }
 
 impl Via {
-    pub(super) fn read(text: &str) -> Result<Via, String> {
+    pub(super) fn read(text: &str) -> Result<Via, ArgumentError> {
         let (name, url) = text
             .split_once('=')
             .filter(|(name, _)| !name.contains("://"))
-            .ok_or("--via is not NAME=URL, as STORE=http://gate:8080")?;
+            .ok_or(ArgumentError::ViaWithoutName)?;
         let is_word = name
             .bytes()
             .all(|byte| byte == b'_' || byte.is_ascii_alphanumeric());
         if !is_word || name.is_empty() || name.starts_with(|first: char| first.is_ascii_digit()) {
-            // The text is not shown: it may be a part of a login.
-            return Err("--via: the text before the = is not the name of a variable".into());
+            return Err(ArgumentError::ViaIsNoVariable);
         }
         if VARIABLES.contains(&name) || name == FOLLOWER {
-            return Err(format!(
-                "--via {name}: hold sets this variable itself; choose another name"
-            ));
+            return Err(ArgumentError::ViaOfHold(name.into()));
         }
-        let cure = match url.contains("://") {
-            true => "",
-            false => ". A job that takes its address in another form can keep it, with --catch HOST:PORT=URL",
-        };
-        let gate = Endpoint::read(url).map_err(|error| format!("--via {name}: {error}{cure}"))?;
+        let gate = Endpoint::read(url).map_err(|error| match url.contains("://") {
+            true => ArgumentError::ViaUrl(name.into(), error),
+            false => ArgumentError::ViaWithoutScheme(name.into(), error),
+        })?;
         if gate.protocol == Protocol::Tcp && gate.resource().is_empty() {
-            return Err(format!(
-                "--via {name} lacks the resource, as tcp://gate:7000/orders"
-            ));
+            return Err(ArgumentError::ViaWithoutResource(name.into()));
         }
         Ok(Via {
             variable: name.to_owned(),

@@ -1,8 +1,11 @@
-//! A gate's refusal, as its clients read it. Only the reason is for programs. The detail is for people.
+//! A gate's refusal, as its clients read it. The reason is for programs, and the detail is for people.
+//!
+//! Released gates put three more facts into the detail, in fixed words. Only this file reads them.
 
 use std::fmt;
 
 use crate::base::Reason;
+use crate::base::reason::WENT_BACK;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Refusal {
@@ -10,6 +13,21 @@ pub(crate) struct Refusal {
     pub(crate) reason: Option<Reason>,
     /// The reason and the detail, as the gate has written them.
     text: String,
+}
+
+/// What a refusal means for its client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum RefusalKind {
+    /// The token gives no right to write there.
+    Token,
+    /// The gate may admit the request later.
+    Temporary,
+    /// The store takes no connection. Nothing was sent.
+    Unreachable,
+    /// The request was sent, and its answer is lost.
+    InDoubt,
+    /// The same request would be refused again.
+    Final,
 }
 
 impl Refusal {
@@ -37,6 +55,65 @@ impl Refusal {
             .unwrap_or(message)
             .strip_prefix("fencegate: ")
             .map(Refusal::read)
+    }
+
+    /// Puts the cause first, if a database's session has ended for one and has lost answers too.
+    pub(crate) fn cause_first(&self) -> Refusal {
+        match self.text.split_once("; the session ended with ") {
+            Some((lost, cause)) if self.reason == Some(Reason::UpstreamFailed) => {
+                Refusal::read(&format!("{cause}; {lost}"))
+            }
+            Some(_) | None => self.clone(),
+        }
+    }
+
+    /// Whether the token is stale because the numbers of its lock service went back.
+    pub(crate) fn is_gone_back(&self) -> bool {
+        self.reason == Some(Reason::StaleToken) && self.text.contains(WENT_BACK)
+    }
+
+    /// Whether a refusal of Redis has the field `rule`.
+    pub(crate) fn names_a_rule(&self) -> bool {
+        self.text.contains(" rule=")
+    }
+
+    /// The start of the text, which refusals with the same cure share.
+    pub(crate) fn heading(&self) -> &str {
+        let len = match (self.text.find(WENT_BACK), self.reason) {
+            (Some(at), _) => at + WENT_BACK.len(),
+            (None, Some(reason)) => reason.as_str().len(),
+            (None, None) => self.text.find(':').unwrap_or(self.text.len()),
+        };
+        &self.text[..len]
+    }
+
+    pub(crate) fn is_for_token(&self) -> bool {
+        self.kind() == RefusalKind::Token
+    }
+
+    pub(crate) fn kind(&self) -> RefusalKind {
+        let Some(reason) = self.reason else {
+            return RefusalKind::Final;
+        };
+        match reason {
+            Reason::StaleToken
+            | Reason::MissingToken
+            | Reason::MalformedToken
+            | Reason::StepTooLarge
+            | Reason::UnknownToken
+            | Reason::WrongLock => RefusalKind::Token,
+            Reason::Draining | Reason::StoreUnavailable | Reason::NotOwner | Reason::Overloaded => {
+                RefusalKind::Temporary
+            }
+            Reason::UpstreamUnreachable => RefusalKind::Unreachable,
+            Reason::UpstreamFailed | Reason::UpstreamTimeout => RefusalKind::InDoubt,
+            Reason::AmbiguousPath
+            | Reason::MethodOverride
+            | Reason::BadRequest
+            | Reason::UnmatchedWrite
+            | Reason::NotAllowed
+            | Reason::UpgradeRefused => RefusalKind::Final,
+        }
     }
 }
 

@@ -10,11 +10,12 @@ use super::Port;
 use super::login::changes;
 use super::one_way::{Broken, OneWay};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
-use super::refusals::{Request, database_refusal, is_for_token, statement};
+use super::refusals::{Request, statement};
 use super::relay::{Dialect, Session, relay};
 use crate::base::percent;
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
+use crate::report::Refusal;
 use crate::wire::Malformed;
 use crate::wire::mysql::{
     ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, COM_QUERY, ERR, Greeting, HEADER, LOGIN_MAX,
@@ -82,17 +83,14 @@ impl Dialect for Handshake {
                     .await?;
                 continue;
             }
-            let why = refusal(&packets.received[HEADER..len.min(packets.received.len())]).unwrap_or_default();
-            // A `SIGNAL` can make the same error. But only the gate ends the session with it.
-            let is_of_gate = !is_for_token(&why)
-                || packets.received.len() <= len
-                    && matches!(timeout(END_MAX, packets.receive()).await, Ok(Ok(false) | Err(_)));
-            if is_of_gate {
+            if let Some(why) = refusal(&packets.received[HEADER..len.min(packets.received.len())])
+                && is_of_gate(&why, packets, len).await
+            {
                 let what = answers
                     .command
                     .as_ref()
                     .map_or("a statement", |command| &command.what);
-                session.port.refusals.note(Some(what), &why);
+                session.port.refusals.note(Some(what), &why.cause_first());
             }
             packets.pass_next(len).await?;
         }
@@ -116,6 +114,13 @@ impl Answers {
     }
 }
 
+/// A `SIGNAL` can make the same error. But only the gate ends the session behind these `len` bytes.
+async fn is_of_gate(refusal: &Refusal, packets: &mut OneWay, len: usize) -> bool {
+    !refusal.cause_first().is_for_token()
+        || packets.received.len() <= len
+            && matches!(timeout(END_MAX, packets.receive()).await, Ok(Ok(false) | Err(_)))
+}
+
 /// Notes what the gate has added to the OK of a login, and returns the server's own part.
 fn without_fencing<'p>(success: &'p [u8], port: &Port) -> &'p [u8] {
     let at = memchr::memmem::rfind(success, FENCING_PARAMETER);
@@ -127,9 +132,10 @@ fn without_fencing<'p>(success: &'p [u8], port: &Port) -> &'p [u8] {
 }
 
 /// The reason and the detail, if this payload looks like an error of the gate.
-fn refusal(payload: &[u8]) -> Option<String> {
+fn refusal(payload: &[u8]) -> Option<Refusal> {
     // Error 1644.
-    database_refusal(payload.strip_prefix(b"\xFF\x6C\x06#45000")?)
+    let message = payload.strip_prefix(b"\xFF\x6C\x06#45000")?;
+    Refusal::in_sql_error(&String::from_utf8_lossy(message))
 }
 
 /// The request for the start of a command. `None` if the command gets no answer.

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::{Port, Purpose, accept, handshake, http, listen};
-use crate::endpoint::Endpoint;
+use crate::endpoint::{Endpoint, UrlError};
 
 /// The ports that were opened while the command runs.
 pub(super) struct NodePorts {
@@ -21,6 +21,17 @@ pub(super) struct NodePorts {
     accepting: Mutex<Option<JoinSet<()>>>,
     pub(super) connections: Arc<Mutex<JoinSet<()>>>,
     pub(super) finishing: watch::Receiver<bool>,
+}
+
+/// Why a listener gets no local port.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NoPort {
+    #[error("hold opens at most {PORTS_MAX} ports")]
+    TooMany,
+    #[error(transparent)]
+    Address(#[from] UrlError),
+    #[error(transparent)]
+    Listening(#[from] io::Error),
 }
 
 /// Each port is an open file, and a process often may have only 1024.
@@ -71,22 +82,20 @@ impl Port {
     ///
     /// # Errors
     /// Why there is none.
-    pub(super) fn for_listener(&self, host: Option<&str>, port: u16) -> Result<u16, String> {
+    pub(super) fn for_listener(&self, host: Option<&str>, port: u16) -> Result<u16, NoPort> {
         let host = host.map_or_else(|| self.gate.places[0].host_and_port().0, str::to_ascii_lowercase);
         let nodes = &self.nodes;
-        let (mut numbers, key) = (nodes.numbers.lock(), (self.variable.clone(), host, port));
+        let mut numbers = nodes.numbers.lock();
+        let key = (self.variable.clone(), host, port);
         if let Some(number) = numbers.get(&key) {
             return Ok(*number);
         }
         if numbers.len() >= PORTS_MAX {
-            return Err(format!("hold opens at most {PORTS_MAX} ports"));
+            return Err(NoPort::TooMany);
         }
-        let gate = self
-            .gate
-            .beside(&key.1, port)
-            .map_err(|error| error.to_string())?;
+        let gate = self.gate.beside(&key.1, port)?;
         let opened = self.open_copy(gate, Purpose::FromReply);
-        let number = opened.map_err(|error| error.to_string())?.number;
+        let number = opened?.number;
         numbers.insert(key, number);
         Ok(number)
     }

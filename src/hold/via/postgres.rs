@@ -10,12 +10,13 @@ use tokio::time::timeout;
 
 use super::one_way::{Broken, OneWay};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
-use super::refusals::{Request, database_refusal, statement};
+use super::refusals::{Request, statement};
 use super::relay::{Dialect, Session, relay};
 use super::{Port, lib_pq, login};
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
 use crate::hold::presented::Presented;
+use crate::report::Refusal;
 use crate::wire::postgres::{FirstPacket, HEADER, SSL_REQUEST, fatal, first_packet_len, header, message};
 use crate::wire::report::{FENCING_PARAMETER, Fencing};
 
@@ -110,7 +111,7 @@ impl Dialect for Postgres {
                         session
                             .port
                             .refusals
-                            .note(Some(what.as_deref().unwrap_or(idle)), &why);
+                            .note(Some(what.as_deref().unwrap_or(idle)), &why.cause_first());
                     }
                 }
                 _ => {}
@@ -169,13 +170,14 @@ fn statement_in(start: &[u8]) -> Option<String> {
 }
 
 /// The reason and the detail, if the gate has sent this error. SQL can raise any code and text, but not as FATAL.
-fn refusal(fields: &[u8]) -> Option<String> {
+fn refusal(fields: &[u8]) -> Option<Refusal> {
     let field = |kind: u8| {
         fields
             .split(|byte| *byte == 0)
             .find_map(|field| field.strip_prefix(&[kind]))
     };
-    database_refusal(field(b'M').filter(|_| field(b'V') == Some(b"FATAL"))?)
+    let message = field(b'M').filter(|_| field(b'V') == Some(b"FATAL"))?;
+    Refusal::in_sql_error(&String::from_utf8_lossy(message))
 }
 
 /// Connects to the gate, and sends the client's startup packet or its cancel request. Also says whether a token went with it.

@@ -7,10 +7,9 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
-use crate::base::Reason;
-use crate::base::reason::WENT_BACK;
 use crate::hold::say::say;
 use crate::hold::term::Term;
+use crate::report::Refusal;
 
 /// A request that waits for its answer.
 pub(super) struct Request<N> {
@@ -74,23 +73,17 @@ impl Refusals {
         }
     }
 
-    /// The gate has refused a request. `write` names it, unless it is a read that doesn't count. `why` begins with the reason.
-    pub(super) fn note(&self, write: Option<&str>, why: &str) {
+    /// The gate has refused a request. `write` names it, unless it is a read that doesn't count.
+    pub(super) fn note(&self, write: Option<&str>, refusal: &Refusal) {
         self.state.lock().has_refusal = true;
-        let why = printable(why) + self.term.cure(why);
-        let is_in_reason = |sign: char| sign.is_ascii_lowercase() || sign == '-' || sign == ' ';
-        let reason = why.split(|sign| !is_in_reason(sign)).next().unwrap_or_default();
-        let reason = reason.trim_end_matches(" resource").trim_end_matches(" rule");
-        // The gate may find this cause only after the first refusal.
-        let reason = why
-            .find(WENT_BACK)
-            .map_or(reason, |at| &why[..at + WENT_BACK.len()]);
-        let rest = match (&why[reason.len()..], write) {
+        let why = printable(&refusal.to_string()) + self.term.cure(refusal);
+        let reason = printable(refusal.heading());
+        let rest = match (why.strip_prefix(&reason).unwrap_or_default(), write) {
             ("", Some(what)) => format!(": {}", printable(what)),
             (rest, _) => rest.to_owned(),
         };
         self.warn_once(&format!("the gate refuses a request: {reason}"), &rest);
-        if let Some(what) = write.filter(|_| is_for_token(&why)) {
+        if let Some(what) = write.filter(|_| refusal.is_for_token()) {
             self.count(format!(
                 "the gate refused {} at {}: {why}",
                 printable(what),
@@ -140,7 +133,8 @@ impl Refusals {
 
     pub(super) fn note_opened(&self) {
         let mut state = self.state.lock();
-        (state.has_opened, state.unopened) = (true, None);
+        state.has_opened = true;
+        state.unopened = None;
     }
 
     pub(super) fn note_answer<N>(&self, request: &Request<N>) {
@@ -184,7 +178,9 @@ impl Refusals {
 
 /// The first refused write at these ports, and how many more there are. A refusal says more than a reset.
 pub(super) fn summary<'r>(ports: impl Iterator<Item = &'r Refusals>) -> Option<String> {
-    let (mut refused, mut reset, mut count) = (Vec::new(), Vec::new(), 0);
+    let mut refused = Vec::new();
+    let mut reset = Vec::new();
+    let mut count = 0;
     for Refusals { label, state, .. } in ports {
         let state = state.lock();
         count += state.count + state.reset.len() + usize::from(state.unopened.is_some());
@@ -203,24 +199,6 @@ pub(super) fn summary<'r>(ports: impl Iterator<Item = &'r Refusals>) -> Option<S
         1 => first,
         2 => format!("{first} (and 1 more write)"),
         _ => format!("{first} (and {} more writes)", count - 1),
-    })
-}
-
-/// Whether the text begins with a reason that is about the token. Redis has a space in place of each `-`.
-pub(super) fn is_for_token(why: &str) -> bool {
-    FOR_TOKEN.iter().any(|reason| {
-        let reason = reason.as_str();
-        why.starts_with(reason) || why.starts_with(&reason.replace('-', " "))
-    })
-}
-
-/// The reason and the detail in the text of a database's error, if that is a text of the gate.
-pub(super) fn database_refusal(text: &[u8]) -> Option<String> {
-    let why = String::from_utf8_lossy(text.strip_prefix(b"fencegate: ")?);
-    // The gate names the cause last if it could not deliver all answers.
-    Some(match why.split_once("; the session ended with ") {
-        Some((lost, cause)) if lost.starts_with("upstream-failed") => format!("{cause}; {lost}"),
-        Some(_) | None => why.into_owned(),
     })
 }
 
@@ -260,15 +238,6 @@ pub(in crate::hold) fn printable(text: &str) -> String {
         }
 }
 
-/// After a refusal for another reason, the client may try again, or may only have asked what it is allowed to do.
-const FOR_TOKEN: [Reason; 6] = [
-    Reason::StaleToken,
-    Reason::MissingToken,
-    Reason::MalformedToken,
-    Reason::StepTooLarge,
-    Reason::UnknownToken,
-    Reason::WrongLock,
-];
 const SHOWN_MAX: usize = 300;
 const KEPT_MAX: usize = 100_000;
 const WARNINGS_MAX: usize = 20;

@@ -13,12 +13,13 @@ use tokio::time::timeout;
 use super::handshake::Handshake;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::Link;
-use super::refusals::{Blame, is_for_token};
+use super::refusals::Blame;
 use super::relay::{Dialect, Session, relay};
 use super::{Caught, Port};
 use crate::base::{Buf, Reason};
 use crate::endpoint::Endpoint;
 use crate::hold::presented::Presented;
+use crate::report::{Refusal, RefusalKind};
 use crate::wire::destination::{Answer, Destination};
 use crate::wire::report::Fencing;
 
@@ -61,19 +62,20 @@ pub(super) async fn serve(client: Link, port: &Port, caught: Caught) {
 }
 
 async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
-    let (what, refusals) = (session_to(caught), &port.refusals);
+    let what = session_to(caught);
+    let refusals = &port.refusals;
     refusals.note_waiting(&what, Blame::Node);
     let settled = port.term.settle().await;
     let presented = settled
         .inspect_err(|silence| refusals.note_failed(&what, &silence.to_string(), Blame::Gate))
         .ok()?;
     match open(port, presented, caught).await {
-        Ok((_, Answer::Refused(why))) if !is_for_token(&why) => {
-            refusals.note_failed(&what, &why, blame(&why))
-        }
-        Ok((_, Answer::Refused(why))) if presented.is_some() => refusals.note(Some(&what), &why),
-        // Where the resource is fixed, the gate takes a single word for a malformed token.
-        Ok((_, Answer::Refused(_))) => refusals.note(Some(&what), Reason::MissingToken.as_str()),
+        Ok((_, Answer::Refused(why))) => match Refusal::read(&why) {
+            refusal if !refusal.is_for_token() => refusals.note_failed(&what, &why, blame(&refusal)),
+            refusal if presented.is_some() => refusals.note(Some(&what), &refusal),
+            // Where the resource is fixed, the gate takes a single word for a malformed token.
+            _ => refusals.note(Some(&what), &Refusal::read(Reason::MissingToken.as_str())),
+        },
         Err(error) => refusals.note_failed(&what, &port.gate.unreachable(error), Blame::Gate),
         Ok((gate, answer)) => {
             if answer == Answer::Elsewhere {
@@ -95,10 +97,11 @@ async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
     None
 }
 
-fn blame(why: &str) -> Blame {
-    match why.starts_with("upstream-") || why.starts_with(Reason::NotAllowed.as_str()) {
-        true => Blame::Node,
-        false => Blame::Gate,
+fn blame(refusal: &Refusal) -> Blame {
+    match refusal.kind() {
+        RefusalKind::Unreachable | RefusalKind::InDoubt => Blame::Node,
+        RefusalKind::Final if refusal.reason == Some(Reason::NotAllowed) => Blame::Node,
+        RefusalKind::Token | RefusalKind::Temporary | RefusalKind::Final => Blame::Gate,
     }
 }
 
@@ -118,10 +121,13 @@ async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught
     let Some(presented) = presented.filter(|_| node.was_reset.into_inner()) else {
         return;
     };
-    let (what, refusals) = (session_to(caught), &port.refusals);
+    let what = session_to(caught);
+    let refusals = &port.refusals;
     match claim(&port.gate, presented).await {
-        Ok(Answer::Refused(why)) if is_for_token(&why) => refusals.note(Some(&what), &why),
-        Ok(Answer::Refused(why)) => refusals.note_failed(&what, &why, Blame::Gate),
+        Ok(Answer::Refused(why)) => match Refusal::read(&why) {
+            refusal if refusal.is_for_token() => refusals.note(Some(&what), &refusal),
+            _ => refusals.note_failed(&what, &why, Blame::Gate),
+        },
         Err(error) => refusals.note_failed(&what, &port.gate.unreachable(error), Blame::Gate),
         Ok(_) => {}
     }
@@ -136,7 +142,7 @@ async fn open(port: &Port, presented: Option<&Presented>, caught: Caught) -> io:
         ..caught.destination
     };
     match ask(port, presented, strict).await? {
-        (_, Answer::Refused(why)) if !is_for_token(&why) => {
+        (_, Answer::Refused(why)) if !Refusal::read(&why).is_for_token() => {
             ask(
                 port,
                 presented,

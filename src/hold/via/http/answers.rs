@@ -5,10 +5,11 @@ use super::head::{Head, in_brackets};
 use super::names::Names;
 use super::{HEAD_BYTES_MAX, Note, pass_body, receive_head};
 use crate::base::Reason;
-use crate::base::reason::WENT_BACK;
+use crate::hold::presented::Presented;
 use crate::hold::via::one_way::{BUF_BYTES, Broken, OneWay};
 use crate::hold::via::refusals::{Request, printable};
 use crate::hold::via::relay::Session;
+use crate::report::Refusal;
 use crate::wire::http1::{
     BodyReader, Framing, HeaderStorage, Piece, parse_response, write_chunk, write_last_chunk,
 };
@@ -60,28 +61,9 @@ fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Reques
     };
     if let Some(reason) = reason {
         let own = port.term.presented();
-        let (name, list) = own.map_or((None, None), |own| (own.name(), own.list()));
-        let why = match (
-            head.field("fencing-token-highest"),
-            head.field("fencegate-detail"),
-        ) {
-            (_, Some(detail)) if detail.starts_with(WENT_BACK) => format!("{reason}: {detail}"),
-            (Some(highest), _) => match (list, own) {
-                (Some(list), _) => {
-                    format!("{reason}: the resource is at {highest}, and the tokens are {list}")
-                }
-                (None, Some(own)) => format!("{reason}: token {} is lower than {highest}", own.token()),
-                (None, None) => reason.to_owned(),
-            },
-            _ if reason != Reason::WrongLock.as_str() => reason.to_owned(),
-            (None, Some(detail)) => format!("{reason}: {detail}"),
-            (None, None) => format!(
-                "{reason}: hold has {}",
-                name.or(list).unwrap_or("no lock with a name")
-            ),
-        };
+        let why = refusal(reason, head, own);
         // The gate knows the resource's lock, and has compared the token: so a newer holder has this very lock.
-        let is_lost = name.or(list).is_some() && head.field("fencegate-lock").is_some();
+        let is_lost = own.and_then(lock_names).is_some() && head.field("fencegate-lock").is_some();
         let counted = request.as_ref().filter(|request| request.is_write || is_lost);
         port.refusals.note(counted.map(|request| &*request.what), &why);
     }
@@ -112,6 +94,32 @@ fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Reques
         session.become_opaque();
     }
     request
+}
+
+/// The refusal in an answer's fields. Most details are only in the body, so `hold` adds what it knows.
+fn refusal(reason: &str, head: &Head, own: Option<&Presented>) -> Refusal {
+    let detail = head.field("fencegate-detail");
+    let told = Refusal::new(reason, detail.unwrap_or_default());
+    let is_wrong_lock = told.reason == Some(Reason::WrongLock);
+    if told.is_gone_back() || is_wrong_lock && detail.is_some() {
+        return told;
+    }
+    let detail = match (head.field("fencing-token-highest"), own) {
+        (Some(highest), Some(own)) => match own.list() {
+            Some(list) => format!("the resource is at {highest}, and the tokens are {list}"),
+            None => format!("token {} is lower than {highest}", own.token()),
+        },
+        _ if is_wrong_lock => format!(
+            "hold has {}",
+            own.and_then(lock_names).unwrap_or("no lock with a name")
+        ),
+        _ => return Refusal::read(reason),
+    };
+    Refusal::new(reason, &detail)
+}
+
+fn lock_names(own: &Presented) -> Option<&str> {
+    own.name().or(own.list())
 }
 
 fn name_port(head: &mut Head, names: &Names, session: &Session<'_, Note>) {

@@ -3,8 +3,8 @@
 
 use super::cluster::Addresses;
 use super::commands::{Kind, Note, SUBSCRIPTIONS};
-use crate::hold::via::refusals::is_for_token;
 use crate::hold::via::relay::Session;
+use crate::report::Refusal;
 use crate::wire::report::{FENCING_PUSH, Fencing};
 use crate::wire::resp::addresses::Awaited;
 use crate::wire::resp::{Frame, ProtocolError, Replies};
@@ -23,7 +23,7 @@ pub(super) struct Reader {
     subscribed: [i64; 2],
     is_monitor: bool,
     /// The refusal of a read that has made the open transaction fail.
-    aborted_by: Option<String>,
+    aborted_by: Option<Refusal>,
     is_lost: bool,
     /// It is known whether a gate is at the other end.
     is_known: bool,
@@ -148,23 +148,24 @@ impl Reader {
     }
 
     /// The reason and the detail, if the gate has refused the command.
-    fn refusal(&mut self, kind: Option<Kind>) -> Option<String> {
+    fn refusal(&mut self, kind: Option<Kind>) -> Option<Refusal> {
         if kind == Some(Kind::Exec) && self.start.starts_with(b"-EXECABORT") {
             return self.aborted_by.take();
         }
         let why = String::from_utf8_lossy(self.start.strip_prefix(b"-FENCED ")?.trim_ascii_end());
+        let why = Refusal::read(&why);
         // A script may check tokens by itself, but it knows nothing of rules.
-        let is_own = kind == Some(Kind::Script) && is_for_token(&why) && !why.contains(" rule=");
-        (!is_own).then(|| why.into_owned())
+        let is_own = kind == Some(Kind::Script) && why.is_for_token() && !why.names_a_rule();
+        (!is_own).then_some(why)
     }
 
-    fn note_refusal(&mut self, why: String, session: &Session<'_, Note>) {
+    fn note_refusal(&mut self, why: Refusal, session: &Session<'_, Note>) {
         let (what, is_write) = match session.take_first() {
             Some(request) => (request.what, request.is_write),
             None => ("a command".into(), true),
         };
         session.port.refusals.note(is_write.then_some(&what), &why);
-        if is_for_token(&why) {
+        if why.is_for_token() {
             self.aborted_by = (!is_write).then_some(why);
         }
     }

@@ -1,0 +1,43 @@
+//! What can be wrong with `--header`, `--via` and `--claim`.
+
+use super::Stop;
+use crate::endpoint::UrlError;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ArgumentError {
+    #[error("--header {0:?} is not the name of a header field")]
+    HeaderIsNoName(String),
+    #[error("--header {0} has another meaning in HTTP")]
+    HeaderOfHttp(String),
+    #[error("--header {0} has another meaning for the gate; choose another field")]
+    HeaderOfGate(String),
+    #[error("--via is not NAME=URL, as STORE=http://gate:8080")]
+    ViaWithoutName,
+    /// The text is not shown: it may be a part of a login.
+    #[error("--via: the text before the = is not the name of a variable")]
+    ViaIsNoVariable,
+    #[error("--via {0}: hold sets this variable itself; choose another name")]
+    ViaOfHold(String),
+    #[error("--via {0}: {1}")]
+    ViaUrl(String, #[source] UrlError),
+    #[error(
+        "--via {0}: {1}. A job that takes its address in another form can keep it, with --catch HOST:PORT=URL"
+    )]
+    ViaWithoutScheme(String, #[source] UrlError),
+    #[error("--via {0} lacks the resource, as tcp://gate:7000/orders")]
+    ViaWithoutResource(String),
+    #[error("--via {0} is given twice")]
+    ViaTwice(String),
+    #[error("--claim: {0}")]
+    ClaimUrl(#[source] UrlError),
+    #[error(
+        "--claim needs the URL of an HTTP resource, as http://gate:8080/reports/today, or tcp://HOST:PORT/RESOURCE"
+    )]
+    ClaimWithoutResource,
+}
+
+impl From<ArgumentError> for Stop {
+    fn from(error: ArgumentError) -> Stop {
+        Stop::failed(error.to_string())
+    }
+}
