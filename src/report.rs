@@ -34,6 +34,24 @@ pub(crate) struct Report {
     /// The kinds of the listener's `clients`. Empty if it checks no login.
     #[serde(default)]
     pub(crate) logins: Vec<LoginKind>,
+    /// What a new holder of its resources waits for at this moment. Gates before version 0.8 don't say it.
+    #[serde(default)]
+    pub(crate) wait: Option<Wait>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Wait {
+    OlderWrites,
+    OldSession,
+    /// The gate has not stopped cleanly.
+    EarlierRun,
+    OtherGates,
+    /// The new mark isn't durable yet.
+    Marks,
+    /// A cause that only a later version knows.
+    #[serde(other)]
+    Unknown,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -2,10 +2,12 @@
 
 use super::{Gate, Protocol};
 use crate::config::Url;
+use crate::decide::fence::Step;
 use crate::decide::proof::{Finding, NoProof};
 use crate::decide::rules::verdict::{Claims, Fault, Merged, Verdict};
 use crate::decide::rules::{Action, Miss, Mode, Rules};
-use crate::report::{Proof, Report, Resource, server_id};
+use crate::marks::keeper::{Awaited, Keeper};
+use crate::report::{Proof, Report, Resource, Wait, server_id};
 use crate::wire::report::Fencing;
 
 /// Whether the token of a write with these claims is compared for all that it changes.
@@ -95,8 +97,23 @@ impl<P: Protocol> Gate<P> {
             cuts_uploads: false,
             proof: None,
             logins: self.login_kinds(),
+            wait: wait(claims, &keeper),
         }
     }
+}
+
+/// What requests wait for at the resources of these claims.
+fn wait(claims: &Claims, keeper: &Keeper) -> Option<Wait> {
+    claims.enforced().find_map(|claim| {
+        let step = keeper.step_with_waiters(claim.resource)?;
+        Some(match keeper.awaited(claim.resource) {
+            Some((Awaited::Session, _)) => Wait::OldSession,
+            Some((Awaited::EarlierRun, _)) => Wait::EarlierRun,
+            Some((Awaited::Gates, _)) => Wait::OtherGates,
+            None if matches!(step, Step::Draining) => Wait::OlderWrites,
+            None => Wait::Marks,
+        })
+    })
 }
 
 pub(crate) const PROOF_IS_OFF: &str = "the listener has upstream.proof: false";

@@ -36,7 +36,7 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
             if let (Ok(1..), Some(job)) = (&outcome, &mut job) {
                 job.end(grace).await;
             }
-            return judge(outcome, &ports, plan, &term);
+            return judge(outcome, &ports, plan, &term).await;
         }
         why = read(&mut followed, &term, options) => why,
     };
@@ -47,7 +47,7 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
     if job.was_told_to_stop() {
         // It gives up its term on its way out. A second TERM would cut its clean-up short.
         if let Ok(code) = timeout(grace, job.ended()).await {
-            return judge(Ok(code), &ports, plan, &term);
+            return judge(Ok(code), &ports, plan, &term).await;
         }
         say!("the command is killed, because it has not ended within --grace, and {why}");
         job.end(Duration::ZERO).await;

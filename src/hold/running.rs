@@ -27,18 +27,20 @@ pub(super) async fn run_under_locks(
     let presented = Presented::new(held, plan.options);
     let term = Arc::new(Term::of(presented, &plan.options.command[0]));
     let mut ports = open_ports(plan, &term)?;
-    let (mut job, began) = (None, boot_now());
+    let mut job = None;
+    let began = boot_now();
     let lost = tokio::select! {
         biased;
         lost = renewals.loss() => lost,
         outcome = run_command(plan, &term, &mut ports, signals, &mut job) => {
             ports.close().await;
             let has_run = outcome.is_ok() && !job.as_ref().is_some_and(Job::was_asked_to_end);
-            let outcome = judge(outcome, &ports, plan, &term);
-            if let Some(at_least) = plan.options.at_least.filter(|_| has_run) {
-                renewals.keep_until(began.plus(at_least), signals).await;
-            }
-            return outcome;
+            let keeping = async {
+                if let Some(at_least) = plan.options.at_least.filter(|_| has_run) {
+                    renewals.keep_until(began.plus(at_least), signals).await;
+                }
+            };
+            return tokio::join!(judge(outcome, &ports, plan, &term), keeping).0;
         }
     };
     // The job ends before any of the leases does.
@@ -59,12 +61,19 @@ pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Sto
         .catches
         .iter()
         .map(|catch| (catch.label(), catch.gate.clone()));
-    Ports::open(&plan.vias, catches.collect(), term, &plan.options.header)
-        .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))
+    Ports::open(
+        &plan.vias,
+        catches.collect(),
+        term,
+        &plan.options.header,
+        plan.options.strict,
+    )
+    .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))
 }
 
-/// A command whose write was refused has not succeeded. Under `--strict`, neither has one that was unprotected.
-pub(super) fn judge(
+/// A command whose write was refused has not succeeded. Under `--strict`, neither has one that was unprotected, or
+/// whose success lacks evidence.
+pub(super) async fn judge(
     outcome: Result<u8, Stop>,
     ports: &Ports,
     plan: &Plan<'_>,
@@ -78,19 +87,26 @@ pub(super) fn judge(
     for doubt in &doubts {
         say!("warning: {doubt}");
     }
-    let gap = ports.gap().or(doubts.into_iter().next());
-    match (outcome, ports.refusal()) {
-        (Ok(0), None)
-            if plan.options.strict
-                && let Some(why) = gap =>
-        {
-            Err(strict::unprotected(&why))
-        }
-        (Ok(0), Some(refusal)) => Err(Stop::new(
+    if !matches!(outcome, Ok(0)) {
+        return outcome;
+    }
+    if let Some(refusal) = ports.refusal() {
+        return Err(Stop::new(
             LOST,
             format!("the command has reported success, but {refusal}"),
+        ));
+    }
+    if plan.options.strict
+        && let Some(why) = ports.gap().or(doubts.into_iter().next())
+    {
+        return Err(strict::unprotected(&why));
+    }
+    match ports.lack_of_evidence().await {
+        Some(why) => Err(Stop::new(
+            LOST,
+            format!("the command has reported success, but --strict needs evidence: {why}"),
         )),
-        (outcome, _) => outcome,
+        None => Ok(0),
     }
 }
 

@@ -1,5 +1,5 @@
 //! `--strict`: asks each gate before the job whether it can protect it. The answers to the job's own requests tell
-//! the rest (`via/protection.rs`).
+//! the rest (`via/protection.rs`, `via/evidence.rs`).
 
 use futures_util::future::join_all;
 

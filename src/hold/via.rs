@@ -2,9 +2,11 @@
 //! processes of the job or of the same user can use them.
 //!
 //! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the answers
-//! for refusals, which `refusals.rs` collects.
+//! for refusals, which `refusals.rs` collects. `evidence.rs` has what `--strict` needs beyond that, and `waits.rs`
+//! explains long waits.
 
 mod caught;
+mod evidence;
 mod handshake;
 mod http;
 mod lib_pq;
@@ -20,17 +22,20 @@ mod question;
 mod redis;
 mod refusals;
 mod relay;
+mod request;
+mod sql;
 mod tcp;
 mod tcp_node;
+mod tcp_turns;
+mod waits;
 
 use std::collections::HashMap;
 use std::future::pending;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -39,6 +44,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 pub(super) use self::caught::CaughtPorts;
+use self::evidence::{Evidence, Failure, Tally};
 use self::nodes::NodePorts;
 use self::opening::Link;
 use self::peer::{Denied, Guard};
@@ -46,6 +52,7 @@ use self::protection::Protection;
 pub(crate) use self::question::{NoReport, OwnPort, Question};
 use self::refusals::Refusals;
 pub(super) use self::refusals::printable;
+use self::request::Request;
 pub(super) use self::tcp_node::claim as claim_over_tcp;
 use super::arguments::ArgumentError;
 use super::presented::VARIABLES;
@@ -53,6 +60,7 @@ use super::say::say;
 use super::term::{FOLLOWER, Term};
 use super::{DEFAULT_HEADER, SILENT_MAX};
 use crate::endpoint::{Endpoint, GATES, Protocol};
+use crate::report::RefusalKind;
 use crate::wire::destination::Destination;
 
 /// `NAME=URL`: a variable of the command, and the gate to which it leads.
@@ -88,6 +96,10 @@ struct Port {
     /// The ports of a cluster's nodes share them.
     refusals: Arc<Refusals>,
     protection: Arc<Protection>,
+    /// Only under `--strict`.
+    evidence: Option<Arc<Mutex<Evidence>>>,
+    /// When the gate was last asked about a wait.
+    asked_at: Mutex<Option<Instant>>,
     signed: http::Signed,
     nodes: Arc<NodePorts>,
     purpose: Purpose,
@@ -153,8 +165,10 @@ impl Ports {
         catches: Vec<(String, Endpoint)>,
         term: &Arc<Term>,
         header: &str,
+        is_strict: bool,
     ) -> io::Result<Ports> {
-        let (connections, finishing) = (Arc::default(), watch::Sender::new(false));
+        let connections = Arc::default();
+        let finishing = watch::Sender::new(false);
         let mut ports = Ports {
             ports: Vec::new(),
             patterns: Vec::new(),
@@ -168,7 +182,8 @@ impl Ports {
             let gates = via.gate.for_each_port().into_iter();
             gates.map(|gate| (&via.variable, gate))
         });
-        let new = |number: u16, variable: &str, label: &str, gate: Endpoint| {
+        let mut evidence: HashMap<String, Arc<Mutex<Evidence>>> = HashMap::new();
+        let mut new = |number: u16, variable: &str, label: &str, gate: Endpoint| {
             Arc::new(Port {
                 number,
                 variable: variable.to_owned(),
@@ -179,6 +194,8 @@ impl Ports {
                 is_used: AtomicBool::new(false),
                 refusals: Arc::new(Refusals::of(label, term)),
                 protection: Arc::default(),
+                evidence: is_strict.then(|| Arc::clone(evidence.entry(label.to_owned()).or_default())),
+                asked_at: Mutex::default(),
                 signed: http::Signed::new(),
                 nodes: Arc::clone(&ports.nodes),
                 purpose: Purpose::Given,
@@ -239,6 +256,11 @@ impl Ports {
         self.ports.chunk_by(|one, next| one.variable == next.variable)
     }
 
+    /// The ports of each `--via` and `--catch`.
+    fn by_way(&self) -> impl Iterator<Item = &[Arc<Port>]> {
+        self.by_variable().chain(self.patterns.chunks(1))
+    }
+
     /// Accepts no new connections, and waits until the gates have got everything that the command has sent.
     pub(super) async fn finish(&mut self) {
         self.finishing.send_replace(true);
@@ -246,13 +268,13 @@ impl Ports {
         self.accepting = self.nodes.end();
         while self.accepting.join_next().await.is_some() {}
         let mut connections = std::mem::take(&mut *self.connections.lock());
-        let mut ended = pin!(async { while connections.join_next().await.is_some() {} });
-        if timeout(SILENT_MAX, &mut ended).await.is_ok() {
+        if timeout(SILENT_MAX, join(&mut connections)).await.is_ok() {
             return;
         }
         say!("the command has ended; waiting until the gate has got all its writes");
-        if timeout(FINISH_MAX, ended).await.is_err() {
+        if timeout(FINISH_MAX, join(&mut connections)).await.is_err() {
             say!("the gate has not ended its connections, although the command has; they are closed now");
+            connections.shutdown().await;
         }
     }
 
@@ -265,6 +287,10 @@ impl Ports {
         let mut connections = std::mem::take(&mut *self.connections.lock());
         connections.shutdown().await;
     }
+}
+
+async fn join(tasks: &mut JoinSet<()>) {
+    while tasks.join_next().await.is_some() {}
 }
 
 /// Opens a local port. Hundreds of clients may connect at once.
@@ -328,6 +354,8 @@ impl Port {
         self.is_used.store(true, Ordering::Relaxed);
         let speaks_first = matches!(self.gate.protocol, Protocol::Http | Protocol::Postgres);
         if speaks_first && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
+            let failure = Failure::new(RefusalKind::Unreachable, NO_TLS);
+            Tally::new(self).failed(&Request::prelude("a connection"), &failure);
             return self.warn_of_tls("a client begins with TLS");
         }
         match self.gate.protocol {

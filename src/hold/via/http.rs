@@ -6,6 +6,7 @@
 //! forbids that (`signed.rs`).
 
 mod answers;
+mod effect;
 mod fields;
 mod h2;
 mod head;
@@ -18,12 +19,14 @@ use self::head::Head;
 use self::names::Names;
 pub(super) use self::signed::Signed;
 use super::Port;
+use super::evidence::{Failure, Tally};
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::{Link, connect};
-use super::refusals::Request;
 use super::relay::{Dialect, Session, relay};
+use super::request::Request;
 use crate::hold::presented::Presented;
 use crate::hold::term::Silence;
+use crate::report::RefusalKind;
 use crate::wire::http1::{BodyReader, Framing, HeaderStorage, Piece, find_head_end, parse_request};
 
 struct Http {
@@ -34,6 +37,8 @@ struct Http {
 #[derive(Default)]
 struct Note {
     is_head: bool,
+    /// A success shows that the path exists.
+    needs_path: bool,
     /// The client doesn't know the store by the local port: it uses that as a proxy, or was caught.
     is_proxied: bool,
     /// The request has a signature for the local port, so its `Host` has stayed.
@@ -56,10 +61,28 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
             relay(&Http { names }, Session::new(port), client, gate).await;
         }
         Err(why) => {
+            if port.is_strict()
+                && let Some(failure) = why.failure(port)
+            {
+                note_unsent(&mut client, port, &failure).await;
+            }
             let answer = |_, text: &str| own_answer("502 Bad Gateway", "text/plain; charset=utf-8", text);
             client.refuse(why, port, answer).await;
         }
     }
+}
+
+async fn note_unsent(client: &mut Link, port: &Port, failure: &Failure) {
+    let bytes = client.first_bytes().await.unwrap_or_default();
+    let head = Head::read(&bytes[..find_head_end(bytes, 0).unwrap_or(bytes.len())]);
+    Tally::new(port).failed(&request(&head, Note::default()), failure);
+}
+
+fn request(head: &Head, note: Note) -> Request<Note> {
+    let (what, is_write) = head.describe();
+    let target = effect::target(head);
+    let effect = effect::effect(head, &target, is_write);
+    Request::new(what, is_write, note).with(effect, Some(target))
 }
 
 /// The first request of a client that has left, if that is a write.
@@ -109,7 +132,10 @@ impl Dialect for Http {
     async fn answers(&self, answers: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
         let ended = answers::forward(answers, &self.names, session).await;
         if let Some(Some(answer)) = session.look_at_first(|first| first.note.own_answer.clone()) {
-            session.take_first();
+            let failure = Failure::new(RefusalKind::Temporary, "hold could not send it");
+            if let Some(request) = session.take_first() {
+                session.tally().failed(&request, &failure);
+            }
             answers.send(&answer).await?;
         }
         ended
@@ -119,10 +145,12 @@ impl Dialect for Http {
 impl Http {
     /// Makes the head that the gate gets.
     async fn prepare(&self, head: &mut Head, presented: Option<&Presented>, port: &Port) -> Request<Note> {
-        let (what, is_write) = head.describe();
+        // Before the names are translated, as for a request that can't be sent.
+        let mut request = request(head, Note::default());
         let is_for_port = head.field("host").is_some_and(|host| self.names.is_local(host));
         let mut note = Note {
             is_head: head.method() == "HEAD",
+            needs_path: !matches!(head.method(), "DELETE" | "OPTIONS"),
             is_proxied: !is_for_port && (head.is_absolute() || port.is_caught()),
             signature: port.signed.kind(head).filter(|_| is_for_port),
             ..Note::default()
@@ -135,14 +163,14 @@ impl Http {
             note.own_answer = port.signed.refusal(head, port).await;
         } else if is_for_port {
             head.name_gate(&self.names);
+            request.target = Some(effect::target(head));
         }
-        Request::new(what, is_write, note)
+        Request { note, ..request }
     }
 }
 
 /// A request that is not sent, because nobody knows whether it needs a number.
 fn unsettled(head: &Head, silence: &Silence) -> Request<Note> {
-    let (what, is_write) = head.describe();
     let text = format!("fencegate hold: {silence}");
     let note = Note {
         own_answer: Some(own_answer(
@@ -152,7 +180,7 @@ fn unsettled(head: &Head, silence: &Silence) -> Request<Note> {
         )),
         ..Note::default()
     };
-    Request::new(what, is_write, note)
+    request(head, note)
 }
 
 /// Receives a whole head, and returns its length. `None` if the sender has ended its side, or if the head is

@@ -1,25 +1,33 @@
 //! MySQL and MariaDB: adds the token as a connection attribute to the login, and to each `COM_CHANGE_USER`, and
 //! finds the gate's errors among the answers. The local side has no TLS. The gate offers no compression.
 
+mod commands;
+mod results;
+
 use std::io;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use super::Port;
+use self::commands::{Answers, Kind};
+use self::results::Ending;
+use super::evidence::{Failure, Outcome};
 use super::login::changes;
 use super::one_way::{Broken, OneWay};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
-use super::refusals::{Request, statement};
 use super::relay::{Dialect, Session, relay};
+use super::request::{Effect, Request, Target};
+use super::sql::Prepared;
+use super::{Port, waits};
 use crate::base::percent;
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
 use crate::report::Refusal;
 use crate::wire::Malformed;
 use crate::wire::mysql::{
-    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, COM_QUERY, ERR, Greeting, HEADER, LOGIN_MAX,
-    LoginPacket, OK, PAYLOAD_MAX, SWITCH, error, header, packet,
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, ERR, Greeting, HEADER, LOGIN_MAX, LoginPacket, OK,
+    SWITCH, error, header, packet,
 };
 use crate::wire::report::{FENCING, FENCING_PARAMETER, Fencing, QUESTION_ATTRIBUTE};
 
@@ -31,87 +39,82 @@ struct Handshake {
     login: Option<LoginPacket>,
     has_tls: bool,
     has_token: bool,
-}
-
-/// Follows the gate's packets.
-#[derive(Default)]
-struct Answers {
-    /// The command that is being answered.
-    command: Option<Request<()>>,
-    /// The number of the next packet of the same answer, unless the last packet may have ended it.
-    next: Option<u8>,
-    /// The next packet continues a message, and can begin with any byte.
-    continues: bool,
+    prepared: Mutex<Prepared>,
 }
 
 pub(super) async fn serve(mut client: Link, port: &Port) {
     let mut handshake = Handshake::default();
-    match handshake.open(&mut client, port).await {
-        Ok(gate) => relay(&handshake, Session::new(port), client, gate).await,
+    let session = Session::new(port);
+    let mut login = Request::prelude(LOGIN);
+    match handshake.open(&mut client, &session, &mut login).await {
+        Ok(gate) => _ = relay(&handshake, session, client, gate).await,
         Err(why) => {
+            // A client may lose its patience while the gate lets its login wait.
+            if let Some(failure) = why
+                .failure(port)
+                .or(handshake.login.as_ref().map(|_| Failure::broken()))
+            {
+                session.tally().failed(&login, &failure);
+            }
+            drop(session);
             client
                 .refuse(why, port, |_, text| error(handshake.sequence, text))
-                .await
+                .await;
         }
     }
 }
 
 impl Dialect for Handshake {
-    type Note = ();
+    type Note = Kind;
 
-    async fn requests(&self, commands: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+    async fn requests(&self, commands: &mut OneWay, session: &Session<'_, Kind>) -> Result<(), Broken> {
         commands.settle(&session.port.term);
         session
             .until_outdated(self.has_token, self.pass_commands(commands, session))
             .await
     }
 
-    async fn answers(&self, packets: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+    async fn answers(&self, packets: &mut OneWay, session: &Session<'_, Kind>) -> Result<(), Broken> {
         let mut answers = Answers::default();
-        let len_of = |bytes: &[u8]| Some(HEADER + header(bytes)?.0);
-        while let Some(len) = packets
-            .pass_until(len_of, |start| answers.is_for_hold(start, session))
-            .await?
-        {
-            if packets.received[HEADER] == OK && packets.fill(len).await? {
-                let whole: Vec<u8> = packets.received.drain(..len).collect();
-                packets
-                    .send(&packet(
-                        whole[HEADER - 1],
-                        without_fencing(&whole[HEADER..], session.port),
-                    ))
-                    .await?;
-                continue;
-            }
-            if let Some(why) = refusal(&packets.received[HEADER..len.min(packets.received.len())])
-                && is_of_gate(&why, packets, len).await
-            {
-                let what = answers
-                    .command
-                    .as_ref()
-                    .map_or("a statement", |command| &command.what);
-                session.port.refusals.note(Some(what), &why.cause_first());
-            }
-            packets.pass_next(len).await?;
+        let ended = pass_answers(packets, &mut answers, &self.prepared, session).await;
+        if let Some(command) = answers.take_unfinished() {
+            session.tally().failed(command, &Failure::broken());
         }
-        Ok(())
+        ended
     }
 }
 
-impl Answers {
-    /// Notes the start of a packet. True if it looks like an error of the gate, or ends a second login.
-    fn is_for_hold(&mut self, start: &[u8], session: &Session<'_, ()>) -> bool {
-        let (len, sequence) = header(start).expect("the header has come whole");
-        let is_message = !std::mem::replace(&mut self.continues, len == PAYLOAD_MAX);
-        if self.next != Some(sequence) {
-            self.command = session.answered().or(self.command.take());
+async fn pass_answers(
+    packets: &mut OneWay,
+    answers: &mut Answers,
+    prepared: &Mutex<Prepared>,
+    session: &Session<'_, Kind>,
+) -> Result<(), Broken> {
+    let len_of = |bytes: &[u8]| Some(HEADER + header(bytes)?.0);
+    while let Some(len) = packets
+        .pass_until(len_of, |start| answers.is_for_hold(start, prepared, session))
+        .await?
+    {
+        if packets.received[HEADER] == OK && packets.fill(len).await? {
+            let whole: Vec<u8> = packets.received.drain(..len).collect();
+            packets
+                .send(&packet(
+                    whole[HEADER - 1],
+                    without_fencing(&whole[HEADER..], session.port),
+                ))
+                .await?;
+            continue;
         }
-        let may_end = is_message && matches!(start.get(HEADER), Some(&(ERR | 0xFE)));
-        self.next = Some(sequence.wrapping_add(1)).filter(|next| *next != 1 || !may_end);
-        let ends_login =
-            start.get(HEADER) == Some(&OK) && self.command.take_if(|command| command.what == LOGIN).is_some();
-        is_message && (ends_login || refusal(&start[HEADER..]).is_some())
+        if let Some(why) = refusal(&packets.received[HEADER..len.min(packets.received.len())])
+            && is_of_gate(&why, packets, len).await
+        {
+            answers.note_refusal(&why, session);
+        } else {
+            answers.finish(Ending::Error, session);
+        }
+        packets.pass_next(len).await?;
     }
+    Ok(())
 }
 
 /// A `SIGNAL` can make the same error. But only the gate ends the session behind these `len` bytes.
@@ -138,25 +141,19 @@ fn refusal(payload: &[u8]) -> Option<Refusal> {
     Refusal::in_sql_error(&String::from_utf8_lossy(message))
 }
 
-/// The request for the start of a command. `None` if the command gets no answer.
-fn request(command: &[u8]) -> Option<Request<()>> {
-    let (what, is_write) = match *command {
-        // QUIT, STMT_SEND_LONG_DATA and STMT_CLOSE
-        [] | [0x01 | 0x18 | 0x19, ..] => return None,
-        // Two bytes can say that a query has no attributes.
-        [COM_QUERY, 0, 1, ref sql @ ..] | [COM_QUERY | 0x16, ref sql @ ..] => (statement(sql), true),
-        [0x17, ..] => ("a prepared statement".into(), true),
-        [COM_CHANGE_USER, ..] => (LOGIN.into(), false),
-        _ => ("a command".into(), false),
-    };
-    Some(Request::new(what, is_write, ()))
-}
-
 impl Handshake {
     /// Connects to the gate, and relays the login up to the gate's OK or error.
-    async fn open(&mut self, client: &mut Link, port: &Port) -> Result<Link, NotOpened> {
+    async fn open(
+        &mut self,
+        client: &mut Link,
+        session: &Session<'_, Kind>,
+        request: &mut Request<()>,
+    ) -> Result<Link, NotOpened> {
+        let port = session.port;
         let (mut gate, place) = connect(&port.gate.places).await?;
         if gate.peek(HEADER + 1).await?[HEADER] == ERR {
+            let (len, _) = header(gate.peek(HEADER).await?).expect("the header has come whole");
+            tally_login(&gate.peek(HEADER + len).await?[HEADER..], request, session);
             return Ok(gate);
         }
         let greeting = Greeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;
@@ -168,6 +165,11 @@ impl Handshake {
         })?;
         self.has_token = port.term.settle().await?.is_some();
         add_token(&mut login, port);
+        if is_of_dump(&login) {
+            request.effect = Effect::None;
+        }
+        request.target = Some(Target::named(&login.database));
+        session.tally().database.clone_from(&request.target);
         if self.has_tls {
             gate.send(&packet(1, &login.tls_request())).await?;
             gate = Link::new(place.start_tls(gate.stream).await?);
@@ -175,12 +177,13 @@ impl Handshake {
         self.send_gate(&mut gate, &login.to_payload(self.has_tls)).await?;
         let switch = switch_to_key(&login).filter(|_| place.tls_mode != Mode::Disable);
         self.login = Some(login);
-        self.relay_password_check((client, &mut gate), port, switch)
-            .await?;
+        let checking = self.relay_password_check((client, &mut gate), port, switch);
+        let last = waits::during(port, request, checking).await?;
+        tally_login(&last, request, session);
         Ok(gate)
     }
 
-    async fn pass_commands(&self, commands: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+    async fn pass_commands(&self, commands: &mut OneWay, session: &Session<'_, Kind>) -> Result<(), Broken> {
         let mut wraps = false;
         while commands.fill(HEADER).await? {
             let (mut len, sequence) = header(&commands.received).expect("the header has come whole");
@@ -190,7 +193,7 @@ impl Handshake {
             let start = HEADER + if len <= LOGIN_MAX { len } else { 1024 };
             if is_command && commands.fill(start).await? {
                 let command = &commands.received[HEADER..start];
-                session.expect(request(command));
+                commands::expect(command, len <= LOGIN_MAX, &mut self.prepared.lock(), session);
                 if let Some(payload) = self
                     .change_user(command, session.port)
                     .filter(|_| len <= LOGIN_MAX)
@@ -223,15 +226,16 @@ impl Handshake {
         Ok(LoginPacket::parse(&payload, greeting)?)
     }
 
-    /// Returns when the client has got the gate's OK or error. The client gets `switch` in place of a request for
+    /// Returns the gate's OK or error when the client has got it. The client gets `switch` in place of a request for
     /// its password.
     async fn relay_password_check(
         &mut self,
         (client, gate): (&mut Link, &mut Link),
         port: &Port,
         mut switch: Option<Vec<u8>>,
-    ) -> Result<(), NotOpened> {
-        let (mut has_early_command, mut has_switched) = (false, false);
+    ) -> Result<Vec<u8>, NotOpened> {
+        let mut has_early_command = false;
+        let mut has_switched = false;
         loop {
             // Not every packet of the gate needs an answer. Neither branch loses a byte if the other one wins.
             tokio::select! {
@@ -239,7 +243,8 @@ impl Handshake {
                     let mut payload = payload?;
                     // A client follows only one switch, so this must be the gate's first packet.
                     if let Some(switch) = switch.take().filter(|_| payload == ASKS_FOR_PASSWORD) {
-                        (payload, has_switched) = (switch, true);
+                        payload = switch;
+                        has_switched = true;
                     }
                     if payload.first() == Some(&OK) {
                         payload = without_fencing(&payload, port).to_vec();
@@ -249,7 +254,7 @@ impl Handshake {
                     }
                     self.send_client(client, &payload).await?;
                     if matches!(payload.first(), Some(&(OK | ERR))) {
-                        return Ok(());
+                        return Ok(payload);
                     }
                 }
                 header = client.peek(HEADER), if !has_early_command => {
@@ -284,6 +289,21 @@ impl Handshake {
             None => self.sequence.wrapping_sub(1),
         };
         gate.send(&packet(sequence, payload)).await
+    }
+}
+
+fn is_of_dump(login: &LoginPacket) -> bool {
+    login
+        .attributes
+        .iter()
+        .any(|(name, value)| name == b"program_name" && matches!(&value[..], b"mysqldump" | b"mariadb-dump"))
+}
+
+/// `payload` has ended the login.
+fn tally_login(payload: &[u8], login: &Request<()>, session: &Session<'_, Kind>) {
+    match refusal(payload) {
+        Some(refusal) => session.tally().failed(login, &Failure::of(&refusal)),
+        None => session.tally().answered(login, Outcome::Done),
     }
 }
 

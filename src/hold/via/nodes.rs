@@ -122,6 +122,8 @@ impl Port {
             is_used: AtomicBool::new(false),
             refusals: Arc::clone(&self.refusals),
             protection: Arc::clone(&self.protection),
+            evidence: self.evidence.clone(),
+            asked_at: Mutex::default(),
             signed: http::Signed::new(),
             nodes: Arc::clone(nodes),
             purpose,

@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf, split};
+use tokio::sync::Notify;
 
 use super::opening::Link;
 use crate::hold::say::say;
@@ -30,6 +31,9 @@ pub(super) struct OneWay {
 pub(super) struct Health {
     is_broken: AtomicBool,
     is_reset: AtomicBool,
+    /// It gets nothing more, although the other side is still read.
+    is_dismissed: AtomicBool,
+    dismissal: Notify,
 }
 
 /// The side whose connection broke.
@@ -81,7 +85,15 @@ impl OneWay {
     /// Waits for more bytes. False if the sender has ended its side.
     pub(super) async fn receive(&mut self) -> Result<bool, Broken> {
         self.received.reserve(BUF_BYTES);
-        let len = self.from.read_buf(&mut self.received).await;
+        // A read that is given up has taken no byte.
+        let len = tokio::select! {
+            biased;
+            len = self.from.read_buf(&mut self.received) => len,
+            () = self.receiver.dismissal.notified() => {
+                let _has_left = self.to.shutdown().await;
+                self.from.read_buf(&mut self.received).await
+            }
+        };
         let len = len.inspect_err(|error| self.sender.note(error));
         let has_more = len.map_err(|_| Broken::Sender)? > 0;
         if let Some(term) = self.term.as_ref().filter(|_| has_more)
@@ -160,6 +172,9 @@ impl OneWay {
         if bytes.is_empty() || self.outlives_receiver && self.receiver.is_broken() {
             return Ok(());
         }
+        if self.receiver.is_dismissed.load(Relaxed) {
+            return Err(Broken::Receiver);
+        }
         let sent = async {
             self.to.write_all(bytes).await?;
             self.to.flush().await
@@ -177,6 +192,12 @@ impl OneWay {
 }
 
 impl Health {
+    /// Ends the direction to this side. The next bytes for it fail.
+    pub(super) fn dismiss(&self) {
+        self.is_dismissed.store(true, Relaxed);
+        self.dismissal.notify_one();
+    }
+
     pub(super) fn is_broken(&self) -> bool {
         self.is_broken.load(Relaxed)
     }

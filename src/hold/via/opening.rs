@@ -3,11 +3,15 @@
 use std::io;
 use std::time::Duration;
 
+use tokio::time::timeout;
+
+use super::evidence::Failure;
 use super::{Port, Purpose};
 use crate::base::{Buf, Reason};
 use crate::hold::say::say;
 use crate::hold::term::Silence;
 use crate::net::{Alarm, Duplex, Stream, linger};
+use crate::report::RefusalKind;
 use crate::wire::Malformed;
 
 /// The connection to the client or to the gate.
@@ -29,6 +33,18 @@ pub(super) enum NotOpened {
     Unreachable(#[from] io::Error),
     #[error(transparent)]
     Unsettled(#[from] Silence),
+}
+
+impl NotOpened {
+    /// `None` if the client has given up by itself.
+    pub(super) fn failure(&self, port: &Port) -> Option<Failure> {
+        let why = match self {
+            NotOpened::ClientLeft => return None,
+            NotOpened::Unreachable(error) => port.gate.unreachable(error),
+            NotOpened::Malformed(_) | NotOpened::Unsettled(_) => self.to_string(),
+        };
+        Some(Failure::new(RefusalKind::Unreachable, &why))
+    }
 }
 
 impl Link {
@@ -68,6 +84,15 @@ impl Link {
     pub(super) async fn remains(&mut self) -> &[u8] {
         let _has_ended = self.peek(MESSAGE_MAX).await;
         self.inbox.filled()
+    }
+
+    /// What a client sends at once. `None` if it leaves without a byte.
+    pub(super) async fn first_bytes(&mut self) -> Option<&[u8]> {
+        if let Ok(Err(_has_left)) = timeout(FIRST_BYTE_MAX, self.peek(1)).await {
+            return None;
+        }
+        let _sends_no_more = timeout(FURTHER_BYTES_MAX, self.peek(MESSAGE_MAX)).await;
+        Some(self.inbox.filled())
     }
 
     /// Tells the client why its connection is not forwarded. `answer` writes that in its protocol.
@@ -126,3 +151,5 @@ pub(super) async fn close(client: Stream) {
 /// How long a gate may take for its first answer, if the URL has another host to try.
 pub(super) const HOST_MAX: Duration = Duration::from_secs(5);
 const MESSAGE_MAX: usize = 256 * 1024;
+const FIRST_BYTE_MAX: Duration = Duration::from_secs(1);
+const FURTHER_BYTES_MAX: Duration = Duration::from_millis(20);

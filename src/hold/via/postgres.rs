@@ -8,17 +8,22 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::evidence::{Failure, Outcome};
 use super::one_way::{Broken, OneWay};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
-use super::refusals::{Request, statement};
+use super::refusals::statement;
 use super::relay::{Dialect, Session, relay};
+use super::request::{Effect, Fingerprint, Request, Target};
+use super::sql::{self, Prepared};
 use super::{Port, lib_pq, login};
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
 use crate::hold::presented::Presented;
-use crate::report::Refusal;
-use crate::wire::postgres::{FirstPacket, HEADER, SSL_REQUEST, fatal, first_packet_len, header, message};
-use crate::wire::report::{FENCING_PARAMETER, Fencing};
+use crate::report::{Refusal, RefusalKind};
+use crate::wire::postgres::{
+    FirstPacket, HEADER, SSL_REQUEST, Startup, fatal, first_packet_len, header, message,
+};
+use crate::wire::report::{FENCING_PARAMETER, Fencing, QUESTION_OPTION};
 
 /// A request is a query, or the messages up to a Sync. A ReadyForQuery ends its answer.
 struct Postgres {
@@ -34,13 +39,20 @@ pub(super) async fn serve(client: Link, port: &Port) {
     let Ok(mut client) = lib_pq::offer_tls(client, port).await else {
         return;
     };
-    match open(&mut client, port).await {
+    let session = Session::new(port);
+    session.expect(Some(Request::new("the login".into(), false, None)));
+    match open(&mut client, &session).await {
         Ok((gate, has_token)) => {
-            let (session, status) = (Session::new(port), AtomicU8::new(b'I'));
-            session.expect(Some(Request::new("the login".into(), false, None)));
+            let status = AtomicU8::new(b'I');
             relay(&Postgres { has_token, status }, session, client, gate).await;
         }
-        Err(why) => client.refuse(why, port, fatal).await,
+        Err(why) => {
+            if let (Some(login), Some(failure)) = (session.take_first(), why.failure(port)) {
+                session.tally().failed(&login, &failure);
+            }
+            drop(session);
+            client.refuse(why, port, fatal).await;
+        }
     }
 }
 
@@ -49,6 +61,7 @@ impl Dialect for Postgres {
 
     async fn requests(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
         let mut is_in_request = false;
+        let mut prepared = Prepared::default();
         let mut note = |start: &[u8]| {
             let what = statement_in(start);
             match what {
@@ -60,6 +73,11 @@ impl Dialect for Postgres {
                     }
                 }),
                 None => {}
+            }
+            if session.port.is_strict() {
+                let effect = effect_of(start, &mut prepared);
+                session.change_last(|last| last.effect = last.effect.and(effect));
+                session.tally().has_left |= start[0] == b'X';
             }
             is_in_request = matches!(start[0], b'P' | b'B') || is_in_request && !b"SQF".contains(&start[0]);
             false
@@ -80,7 +98,10 @@ impl Dialect for Postgres {
     }
 
     async fn answers(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
-        let (mut has_failed, mut is_logged_in, mut fencing) = (false, false, None);
+        let mut has_failed = false;
+        let mut is_rollback = false;
+        let mut is_logged_in = false;
+        let mut fencing = None;
         let mut is_kept_back = |start: &[u8]| {
             let is_own = || session.look_at_first(|first| first.note.is_some()) == Some(true);
             let is_kept_back = !self.has_token && matches!(start[0], b'C' | b'Z') && is_own();
@@ -94,24 +115,27 @@ impl Dialect for Postgres {
                     }
                     self.status.store(*status, Relaxed);
                     let has_failed = std::mem::take(&mut has_failed);
-                    if let Some(own) = session.answered().and_then(|request| request.note) {
-                        let _has_left = own.send(!has_failed);
-                    }
+                    let is_undone = std::mem::take(&mut is_rollback) || has_failed;
+                    note_ready(*status, is_undone, session);
                 }
+                [b'C', ..] => is_rollback = &start[HEADER..] == b"ROLLBACK\0",
                 // If the client leaves now, nobody has to wait for the rest of a long result.
-                [b'T' | b'H', ..] => session.change_first(|first| first.is_write = false),
+                [b'T' | b'H', ..] => session.change_first(|first| {
+                    first.is_write = false;
+                    if first.effect == Effect::Read {
+                        session.tally().answered(first, Outcome::Uncommitted);
+                    }
+                }),
                 [b'E', ..] => {
                     has_failed = true;
                     if let Some(why) = refusal(&start[HEADER..]) {
-                        let idle = match self.status.load(Relaxed) {
-                            b'I' => "the rest of an idle session",
-                            _ => "an open transaction",
-                        };
-                        let what = session.take_first().map(|request| request.what);
-                        session
-                            .port
-                            .refusals
-                            .note(Some(what.as_deref().unwrap_or(idle)), &why.cause_first());
+                        self.note_refusal(&why, session);
+                    } else if !is_logged_in
+                        && let Some(login) = session.take_first()
+                        && is_unavailable(start)
+                    {
+                        let failure = Failure::new(RefusalKind::Unreachable, "the store starts or stops");
+                        session.tally().failed(&login, &failure);
                     }
                 }
                 _ => {}
@@ -126,6 +150,20 @@ impl Dialect for Postgres {
 }
 
 impl Postgres {
+    fn note_refusal(&self, refusal: &Refusal, session: &Session<'_, Own>) {
+        let request = session.take_first();
+        let what = match (&request, self.status.load(Relaxed)) {
+            (Some(request), _) => &request.what,
+            (None, b'I') => "the rest of an idle session",
+            (None, _) => "an open transaction",
+        };
+        session.port.refusals.note(Some(what), &refusal.cause_first());
+        match &request {
+            Some(request) => session.tally().failed(request, &Failure::of(refusal)),
+            None => session.tally().transaction_failed(&Failure::of(refusal)),
+        }
+    }
+
     /// Gives the token to an open session. A transaction may have read before the older writes had settled.
     async fn set_token(
         &self,
@@ -141,7 +179,9 @@ impl Postgres {
         let name = session.port.token_name(TOKEN).replace('.', "\".\"");
         let query = format!("{}SET \"{name}\" = '{}'\0", lock.unwrap_or_default(), own.token());
         let (tell, succeeded) = oneshot::channel();
-        session.expect(Some(Request::new("a statement".into(), true, Some(tell))));
+        let database = session.tally().database.clone();
+        let set = Request::new("a statement".into(), true, Some(tell));
+        session.expect(Some(set.with(Effect::Prelude, database)));
         messages.send(&message(b'Q', query.as_bytes())).await?;
         match succeeded.await {
             Ok(true) => Ok(()),
@@ -150,6 +190,41 @@ impl Postgres {
             Err(_) => Err(Broken::Receiver),
         }
     }
+}
+
+/// The oldest request has its whole answer. `is_undone` after an error or a rollback.
+fn note_ready(status: u8, is_undone: bool, session: &Session<'_, Own>) {
+    let Some(request) = session.answered() else { return };
+    let outcome = match status {
+        _ if is_undone => Outcome::Declined,
+        b'I' => Outcome::Done,
+        _ => Outcome::Uncommitted,
+    };
+    session.tally().answered(&request, outcome);
+    if is_undone && status == b'I' {
+        session.tally().rolled_back();
+    }
+    if let Some(own) = request.note {
+        let _has_left = own.send(!is_undone);
+    }
+}
+
+fn effect_of(start: &[u8], prepared: &mut Prepared) -> Effect {
+    let body = &start[HEADER..];
+    let mut texts = body.splitn(3, |byte| *byte == 0);
+    let first = texts.next().unwrap_or_default();
+    match (start[0], texts.next(), texts.next()) {
+        (b'Q', end, _) => sql::effect(first, end.is_some()),
+        (b'P', Some(text), types) => prepared.prepare(first, sql::effect(text, types.is_some())),
+        (b'B', Some(name), Some(values)) => prepared.run(name, values),
+        (b'F', ..) => Effect::Write(Fingerprint::of(body)),
+        _ => Effect::None,
+    }
+}
+
+/// Whether an error says that no session can begin now.
+fn is_unavailable(error: &[u8]) -> bool {
+    error.split(|byte| *byte == 0).any(|field| field == b"C57P03")
 }
 
 /// After a malformed header, nothing can be read any more.
@@ -181,7 +256,8 @@ fn refusal(fields: &[u8]) -> Option<Refusal> {
 }
 
 /// Connects to the gate, and sends the client's startup packet or its cancel request. Also says whether a token went with it.
-async fn open(client: &mut Link, port: &Port) -> Result<(Link, bool), NotOpened> {
+async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<(Link, bool), NotOpened> {
+    let port = session.port;
     let (last, others) = port.gate.places.split_last().expect("a URL has a host");
     loop {
         let len = first_packet_len(client.peek(4).await.map_err(client_left)?)?;
@@ -206,6 +282,7 @@ async fn open(client: &mut Link, port: &Port) -> Result<(Link, bool), NotOpened>
                 };
             }
             FirstPacket::Startup(mut startup) => {
+                describe_login(&startup, session);
                 let presented = port.term.settle().await?;
                 // Gates before version 0.3 refuse a login with other names that begin with `fencegate.`.
                 let changes = login::changes((port, presented), TOKEN, "fencing.", &startup.settings());
@@ -223,15 +300,31 @@ async fn open(client: &mut Link, port: &Port) -> Result<(Link, bool), NotOpened>
     }
 }
 
+fn describe_login(startup: &Startup, session: &Session<'_, Own>) {
+    let never_writes = startup.settings().iter().any(|(name, value)| {
+        name == b"application_name" && matches!(&value[..], b"pg_isready" | b"pg_dump" | b"pg_dumpall")
+            || name == QUESTION_OPTION.as_bytes()
+    });
+    let database = Target::named(startup.database());
+    session.tally().database = Some(database.clone());
+    session.change_first(|login| {
+        login.target = Some(database);
+        login.effect = if never_writes {
+            Effect::None
+        } else {
+            Effect::Prelude
+        };
+    });
+}
+
 /// Tries the gates in their order. As libpq does, it leaves one that can't take a session now.
 async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io::Result<Link> {
     for place in others {
         let served = async {
             let mut gate = connect(place, startup).await.ok()?;
             let (kind, len) = header(gate.peek(HEADER).await.ok()?).ok()??;
-            let mut fields = gate.peek(len).await.ok()?.split(|byte| *byte == 0);
-            let is_unavailable = kind == b'E' && fields.any(|field| field == b"C57P03");
-            (!is_unavailable).then_some(gate)
+            let message = gate.peek(len).await.ok()?;
+            (kind != b'E' || !is_unavailable(message)).then_some(gate)
         };
         if let Ok(Some(gate)) = timeout(HOST_MAX, served).await {
             return Ok(gate);

@@ -26,6 +26,10 @@ impl Protection {
         !state.is_reached && state.gap.is_none()
     }
 
+    pub(super) fn has_gap(&self) -> bool {
+        self.0.lock().gap.is_some()
+    }
+
     pub(super) fn set_reached(&self, is_reached: bool) {
         self.0.lock().is_reached = is_reached;
     }
@@ -40,8 +44,9 @@ impl Ports {
 
     /// The ports that have not led the ended command to a gate. It may have written to the store directly.
     pub(in crate::hold) fn doubts(&self, has_succeeded: bool) -> Vec<String> {
-        let is_silent = |port: &Port| port.protection.is_unknown() && !port.refusals.has_any();
-        let doubts = self.by_variable().chain(self.patterns.chunks(1)).filter_map(|ports| {
+        let is_silent =
+            |port: &Port| port.protection.is_unknown() && !port.refusals.has_any() && !port.has_evidence();
+        let doubts = self.by_way().filter_map(|ports| {
             let label = &ports[0].refusals.label;
             match ports.iter().any(|port| port.is_used.load(Ordering::Relaxed)) {
                 true => (has_succeeded && ports.iter().all(|port| is_silent(port))).then(|| {

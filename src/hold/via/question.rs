@@ -52,7 +52,7 @@ impl OwnPort {
             variable: String::new(),
             gate: gate.clone(),
         };
-        let ports = Ports::open(&[via], Vec::new(), term, header)?;
+        let ports = Ports::open(&[via], Vec::new(), term, header, false)?;
         ports.ports[0].refusals.silence();
         Ok(OwnPort {
             number: ports.ports[0].number,

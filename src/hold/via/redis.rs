@@ -6,33 +6,57 @@
 
 mod cluster;
 mod commands;
+mod effect;
 mod replies;
 
 use self::commands::{Commands, Note, describe};
 use self::replies::Reader;
+use super::evidence::{Failure, Tally};
 use super::one_way::{BUF_BYTES, Broken, OneWay};
-use super::opening::{Link, connect};
+use super::opening::{Link, NotOpened, connect};
 use super::relay::{Dialect, Session, relay};
+use super::request::Request;
 use super::{Port, Purpose, TLS_HANDSHAKE};
 use crate::wire::resp::{Read, Requests};
 
 struct Redis;
 
-pub(super) async fn serve(client: Link, port: &Port) {
+pub(super) async fn serve(mut client: Link, port: &Port) {
     let opened = async {
         let mut gate = connect(port).await?;
         if port.purpose == Purpose::FromReply {
             cluster::check_gate(&mut gate).await?;
         }
-        Ok(gate)
+        Ok::<_, NotOpened>(gate)
     };
     match opened.await {
-        Ok(gate) => relay(&Redis, Session::new(port), client, gate).await,
+        Ok(gate) => _ = relay(&Redis, Session::new(port), client, gate).await,
         Err(why) => {
+            if port.is_strict()
+                && let Some(failure) = why.failure(port)
+                && let Some(bytes) = client.first_bytes().await
+            {
+                note_unsent(bytes, port, &failure);
+            }
             client
                 .refuse(why, port, |_, text| format!("-ERR {text}\r\n").into())
                 .await
         }
+    }
+}
+
+/// Notes the first commands of a connection that has not reached the gate.
+fn note_unsent(mut bytes: &[u8], port: &Port, failure: &Failure) {
+    let mut tally = Tally::new(port);
+    let mut requests = Requests::default();
+    let mut commands = Commands::default();
+    tally.failed(&Request::prelude("a connection"), failure);
+    while let Ok(Read::Command(len)) = requests.read(bytes) {
+        let words: Vec<&[u8]> = requests.words(bytes).collect();
+        if let Some(request) = commands.forward(&words, true, &bytes[..len], &mut Vec::new()) {
+            tally.failed(&request, failure);
+        }
+        bytes = &bytes[len..];
     }
 }
 

@@ -7,18 +7,10 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use super::request::Request;
 use crate::hold::say::say;
 use crate::hold::term::Term;
 use crate::report::Refusal;
-
-/// A request that waits for its answer.
-pub(super) struct Request<N> {
-    /// For messages, as `PUT /a/b`. It has nothing secret.
-    pub(super) what: String,
-    pub(super) is_write: bool,
-    pub(super) note: N,
-    sent_at: Instant,
-}
 
 /// The refusals at one local port.
 pub(super) struct Refusals {
@@ -50,18 +42,6 @@ pub(super) enum Blame {
     Node,
     /// It counts, unless a later session begins.
     Gate,
-}
-
-impl<N> Request<N> {
-    pub(super) fn new(what: String, is_write: bool, note: N) -> Request<N> {
-        let sent_at = Instant::now();
-        Request {
-            what,
-            is_write,
-            note,
-            sent_at,
-        }
-    }
 }
 
 impl Refusals {

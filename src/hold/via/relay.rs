@@ -1,17 +1,22 @@
 //! Runs both directions of one connection, and keeps the requests that wait for their answers.
 
 use std::collections::VecDeque;
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 
-use parking_lot::Mutex;
+use futures_util::FutureExt;
+use futures_util::future::FusedFuture;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Port;
+use super::evidence::{Failure, Tally};
 use super::one_way::{Broken, Health, OneWay};
 use super::opening::{Link, close};
-use super::refusals::Request;
+use super::request::Request;
+use super::waits::{self, Waiting};
 
 /// How one protocol is forwarded. Each function returns when its sender has ended its side.
 pub(super) trait Dialect: Sync {
@@ -46,48 +51,112 @@ pub(super) struct Session<'p, N> {
     /// The bytes are not requests and answers. Only a reset tells the gate that they are not whole.
     is_opaque: AtomicBool,
     all_is_sent: AtomicBool,
+    tally: Mutex<Tally<'p>>,
+}
+
+/// How a connection has ended.
+#[derive(Clone, Copy)]
+pub(super) struct End {
+    /// The client has ended its side before the gate.
+    pub(super) is_by_client: bool,
+    /// The connection to the gate has not ended in good order.
+    pub(super) is_broken: bool,
+}
+
+/// What is left to do with both connections.
+enum Closing {
+    InOrder,
+    Reset,
 }
 
 /// Forwards until either side ends the connection.
-pub(super) async fn relay<D: Dialect>(dialect: &D, session: Session<'_, D::Note>, client: Link, gate: Link) {
+pub(super) async fn relay<D: Dialect>(
+    dialect: &D,
+    session: Session<'_, D::Note>,
+    client: Link,
+    gate: Link,
+) -> End {
     let (mut requests, mut answers) = OneWay::pair(client, gate);
-    let (client, gate) = (requests.sender(), answers.sender());
-    // Only the other two branches change what this one looks at, so it needs no waker.
+    let (end, closing) = forward(dialect, &session, &mut requests, &mut answers).await;
+    drop(session);
+    if matches!(closing, Closing::InOrder) {
+        let (client, gate) = OneWay::unpair(requests, answers);
+        // The client gets everything that the gate has sent, even if the client is still sending.
+        close(client).await;
+        gate.forgive();
+    }
+    end
+}
+
+async fn forward<D: Dialect>(
+    dialect: &D,
+    session: &Session<'_, D::Note>,
+    requests: &mut OneWay,
+    answers: &mut OneWay,
+) -> (End, Closing) {
+    let client = requests.sender();
+    let gate = answers.sender();
+    let mut forwarding = pin!(forward_requests(dialect, session, requests).fuse());
+    // Only the other branches change what this one looks at, so it needs no waker.
     let abandoned = poll_fn(|_| match session.is_abandoned(&client) {
         true => Poll::Ready(()),
         false => Poll::Pending,
     });
-    tokio::select! {
+    let has_gate_ended = tokio::select! {
         biased;
-        () = forward_requests(dialect, &session, &mut requests) => return,
-        _ended = dialect.answers(&mut answers, &session) => {}
-        () = abandoned => return,
-    }
-    if gate.is_reset() && dialect.passes_reset() {
-        return;
+        Closing::Reset = &mut forwarding => false,
+        _ended = dialect.answers(answers, session) => true,
+        () = abandoned => false,
+        () = waits::watch(session.port, || session.look_at_first(Waiting::of)?) => false,
+    };
+    let end = End {
+        is_by_client: client.is_broken() || session.all_is_sent.load(Relaxed),
+        is_broken: gate.is_broken() || !has_gate_ended,
+    };
+    if !has_gate_ended || gate.is_reset() && dialect.passes_reset() {
+        return (end, Closing::Reset);
     }
     session.note_end(&gate);
-    let (client, gate) = OneWay::unpair(requests, answers);
-    // The client gets everything that the gate has sent, even if the client is still sending.
-    close(client).await;
-    gate.forgive();
+    if session.port.is_strict() && !forwarding.is_terminated() {
+        // An idle client may notice the end only after its next request. That one must count too.
+        answers.end().await;
+        gate.dismiss();
+        let mut finishing = session.port.nodes.finishing.clone();
+        tokio::select! {
+            biased;
+            _ = forwarding => {}
+            _ = finishing.wait_for(|finishing| *finishing) => {}
+        }
+    }
+    (end, Closing::InOrder)
 }
 
-/// Returns only if the gate's connection has to be reset.
-async fn forward_requests<D: Dialect>(dialect: &D, session: &Session<'_, D::Note>, requests: &mut OneWay) {
+async fn forward_requests<D: Dialect>(
+    dialect: &D,
+    session: &Session<'_, D::Note>,
+    requests: &mut OneWay,
+) -> Closing {
     match dialect.requests(requests, session).await {
-        Err(Broken::ByHold) => return,
-        Err(Broken::Sender) if session.is_opaque.load(Relaxed) => return,
+        Err(Broken::ByHold) => {
+            if !requests.received.is_empty() {
+                session
+                    .tally()
+                    .failed(&Request::prelude("a request"), &Failure::broken());
+            }
+            return Closing::Reset;
+        }
+        Err(Broken::Sender) if session.is_opaque.load(Relaxed) => return Closing::Reset,
         // Also if the client has left, its writes reach the gate, and their answers are read. The gate doesn't
         // finish a write that has come in part.
         Ok(()) | Err(Broken::Sender) => {
             requests.end().await;
             session.all_is_sent.store(true, Relaxed);
+            session.tally().has_left = true;
         }
         // The gate may have sent an answer before it ended the connection.
         Err(Broken::Receiver) => {}
     }
-    pending().await
+    Closing::InOrder
 }
 
 impl<'p, N> Session<'p, N> {
@@ -97,7 +166,12 @@ impl<'p, N> Session<'p, N> {
             waiting: Mutex::default(),
             is_opaque: AtomicBool::new(false),
             all_is_sent: AtomicBool::new(false),
+            tally: Mutex::new(Tally::new(port)),
         }
+    }
+
+    pub(super) fn tally(&self) -> MutexGuard<'_, Tally<'p>> {
+        self.tally.lock()
     }
 
     /// Forwards requests that can't get a token later. If they have none, their connection ends when the term begins.
@@ -156,16 +230,26 @@ impl<'p, N> Session<'p, N> {
     /// Whether the client has left, and the rest of the answers is of no use.
     fn is_abandoned(&self, client: &Health) -> bool {
         let all_is_sent = self.all_is_sent.load(Relaxed);
+        let matters = |request: &Request<N>| {
+            request.is_write || self.port.is_strict() && request.effect.fingerprint().is_some()
+        };
         client.is_broken()
             && match self.is_opaque.load(Relaxed) {
                 true => !all_is_sent,
-                false => all_is_sent && !self.waiting.lock().iter().any(|request| request.is_write),
+                false => all_is_sent && !self.waiting.lock().iter().any(matters),
             }
+    }
+
+    fn take_unanswered(&self) -> Vec<Request<N>> {
+        let unanswered = Vec::from_iter(self.waiting.lock().drain(..));
+        self.tally().ended(&unanswered);
+        unanswered
     }
 
     /// The gate has ended the connection.
     fn note_end(&self, gate: &Health) {
-        let (refusals, is_opaque) = (&self.port.refusals, self.is_opaque.load(Relaxed));
+        let refusals = &self.port.refusals;
+        let is_opaque = self.is_opaque.load(Relaxed);
         // The gate also resets a client that has left while its command waits.
         let may_be_cut = is_opaque || !self.all_is_sent.load(Relaxed);
         if gate.is_broken() && may_be_cut {
@@ -175,12 +259,23 @@ impl<'p, N> Session<'p, N> {
             );
         }
         let is_cut = gate.is_reset() && may_be_cut;
-        for request in self.waiting.lock().drain(..).filter(|request| request.is_write) {
+        for request in self
+            .take_unanswered()
+            .into_iter()
+            .filter(|request| request.is_write)
+        {
             if is_cut {
                 refusals.note_reset(request);
             } else if is_opaque {
                 refusals.note_answer(&request);
             }
         }
+    }
+}
+
+/// A connection's task may be ended at any moment.
+impl<N> Drop for Session<'_, N> {
+    fn drop(&mut self) {
+        self.take_unanswered();
     }
 }

@@ -6,32 +6,50 @@ use tokio::time::timeout;
 use super::Port;
 use super::one_way::{Broken, OneWay};
 use super::opening::{Link, NotOpened, connect};
-use super::refusals::Request;
 use super::relay::{Dialect, Session, relay};
+use super::request::{Effect, Request, Target};
 use super::tcp_node::question;
+use super::tcp_turns::Turns;
 use crate::hold::SILENT_MAX;
 use crate::hold::presented::Presented;
 use crate::report::Report;
 
-struct Tcp<'p>(Option<&'p Presented>);
+struct Tcp<'p> {
+    presented: Option<&'p Presented>,
+    turns: Turns,
+}
 
 /// Until it is known whether a gate fences the sessions, a second connection asks.
 pub(super) async fn serve(client: Link, port: &Port) {
     let session = Session::new(port);
     session.become_opaque();
-    session.expect(Some(Request::new(self::session(port), true, ())));
-    let opened = async { Ok::<_, NotOpened>((Tcp(port.term.settle().await?), connect(port).await?)) };
+    let whole = Request::new(self::session(port), true, ());
+    session.expect(Some(whole.with(Effect::None, Some(Target::default()))));
+    let opened = async { Ok::<_, NotOpened>((port.term.settle().await?, connect(port).await?)) };
     match opened.await {
-        Ok((tcp, gate)) if port.protection.is_unknown() => {
-            _ = tokio::join!(relay(&tcp, session, client, gate), ask(port))
+        Ok((presented, gate)) => {
+            let tcp = Tcp {
+                presented,
+                turns: Turns::default(),
+            };
+            let (end, ()) = tokio::join!(relay(&tcp, session, client, gate), ask(port));
+            tcp.turns.judge(end, port).await;
         }
-        Ok((tcp, gate)) => relay(&tcp, session, client, gate).await,
-        Err(why) => client.refuse(why, port, |_, _| Vec::new()).await,
+        Err(why) => {
+            if let Some(failure) = why.failure(port) {
+                session
+                    .tally()
+                    .failed(&Request::prelude(&self::session(port)), &failure);
+            }
+            client.refuse(why, port, |_, _| Vec::new()).await;
+        }
     }
 }
 
 async fn ask(port: &Port) {
-    if let Ok(Ok(answer)) = timeout(SILENT_MAX, question(&port.gate)).await {
+    if port.protection.is_unknown()
+        && let Ok(Ok(answer)) = timeout(SILENT_MAX, question(&port.gate)).await
+    {
         port.note_fencing(&session(port), Report::read(&answer).map(|report| report.fencing));
     }
 }
@@ -46,7 +64,7 @@ impl Dialect for Tcp<'_> {
 
     async fn requests(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
         let mut line = format!("FENCE {}", session.port.gate.resource());
-        if let Some(presented) = self.0 {
+        if let Some(presented) = self.presented {
             line = format!("{line} {}", presented.token());
             // Gates before version 0.3 refuse a longer line, and can't say why.
             if presented.is_name_asked_for() {
@@ -55,10 +73,12 @@ impl Dialect for Tcp<'_> {
         }
         bytes.received = (line + "\n").into_bytes();
         bytes.settle(&session.port.term);
-        session.until_outdated(self.0.is_some(), bytes.pass_all()).await
+        session
+            .until_outdated(self.presented.is_some(), self.turns.pass_requests(bytes))
+            .await
     }
 
-    async fn answers(&self, bytes: &mut OneWay, _: &Session<'_, ()>) -> Result<(), Broken> {
-        bytes.pass_all().await
+    async fn answers(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+        self.turns.pass_answers(bytes, session).await
     }
 }

@@ -10,12 +10,15 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::evidence::{Failure, Outcome, Tally};
 use super::handshake::Handshake;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::Link;
 use super::refusals::Blame;
 use super::relay::{Dialect, Session, relay};
-use super::{Caught, Port};
+use super::request::{Effect, Request, Target};
+use super::tcp_turns::Turns;
+use super::{Caught, Port, waits};
 use crate::base::{Buf, Reason};
 use crate::endpoint::Endpoint;
 use crate::hold::presented::Presented;
@@ -26,6 +29,7 @@ use crate::wire::report::Fencing;
 struct Node {
     has_token: bool,
     was_reset: AtomicBool,
+    turns: Turns,
 }
 
 /// The gate's side of a session that has begun, and the token that it has.
@@ -69,7 +73,10 @@ async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
     let presented = settled
         .inspect_err(|silence| refusals.note_failed(&what, &silence.to_string(), Blame::Gate))
         .ok()?;
-    match open(port, presented, caught).await {
+    let start = Request::new(what.clone(), false, ()).with(Effect::Prelude, Some(Target::default()));
+    let opened = waits::during(port, &start, open(port, presented, caught)).await;
+    tally_start(&start, &opened, port);
+    match opened {
         Ok((_, Answer::Refused(why))) => match Refusal::read(&why) {
             refusal if !refusal.is_for_token() => refusals.note_failed(&what, &why, blame(&refusal)),
             refusal if presented.is_some() => refusals.note(Some(&what), &refusal),
@@ -97,6 +104,16 @@ async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
     None
 }
 
+/// Whatever the reason of a failure is, the client may turn to another node.
+fn tally_start(start: &Request<()>, opened: &io::Result<(Link, Answer)>, port: &Port) {
+    let why = match opened {
+        Ok((_, Answer::Refused(why))) => why.clone(),
+        Ok(_) => return Tally::new(port).answered(start, Outcome::Done),
+        Err(error) => port.gate.unreachable(error),
+    };
+    Tally::new(port).failed(start, &Failure::new(RefusalKind::Unreachable, &why));
+}
+
 fn blame(refusal: &Refusal) -> Blame {
     match refusal.kind() {
         RefusalKind::Unreachable | RefusalKind::InDoubt => Blame::Node,
@@ -113,10 +130,12 @@ async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught
     let node = Node {
         has_token: presented.is_some(),
         was_reset: AtomicBool::new(false),
+        turns: Turns::default(),
     };
     let session = Session::new(port);
     session.become_opaque();
-    relay(&node, session, client, gate).await;
+    let end = relay(&node, session, client, gate).await;
+    node.turns.judge(end, port).await;
     // A reset has no reason. A claim shows whether the gate is there, and the token still good.
     let Some(presented) = presented.filter(|_| node.was_reset.into_inner()) else {
         return;
@@ -133,7 +152,11 @@ async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught
     }
 }
 
-async fn open(port: &Port, presented: Option<&Presented>, caught: Caught) -> io::Result<(Link, Answer)> {
+pub(super) async fn open(
+    port: &Port,
+    presented: Option<&Presented>,
+    caught: Caught,
+) -> io::Result<(Link, Answer)> {
     let Some(address) = caught.fallback else {
         return ask(port, presented, caught.destination).await;
     };
@@ -224,11 +247,13 @@ impl Dialect for Node {
 
     async fn requests(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
         bytes.settle(&session.port.term);
-        session.until_outdated(self.has_token, bytes.pass_all()).await
+        session
+            .until_outdated(self.has_token, self.turns.pass_requests(bytes))
+            .await
     }
 
-    async fn answers(&self, bytes: &mut OneWay, _: &Session<'_, ()>) -> Result<(), Broken> {
-        bytes.pass_all().await
+    async fn answers(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
+        self.turns.pass_answers(bytes, session).await
     }
 }
 

@@ -89,6 +89,14 @@ impl Keeper {
         }
     }
 
+    /// How far the change of this resource's mark is, if requests wait for it.
+    pub(crate) fn step_with_waiters(&self, resource: &str) -> Option<Step> {
+        let fence = self.fences.get(resource)?;
+        let slot = fence.active();
+        let active = slot.as_ref()?;
+        (active.count(WaiterKind::Waiting) > 0).then(|| active.core.step())
+    }
+
     /// Starts the raise of a request that need not wait any more. False if its token raises nothing.
     pub(super) fn raise_for(self: &Arc<Self>, ask: Ask<'_>, Source { by, raiser }: Source) -> bool {
         let (asks, room) = ([ask], WaitLimit::new(1));

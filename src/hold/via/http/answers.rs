@@ -6,10 +6,12 @@ use super::names::Names;
 use super::{HEAD_BYTES_MAX, Note, pass_body, receive_head};
 use crate::base::Reason;
 use crate::hold::presented::Presented;
+use crate::hold::via::evidence::{Failure, Outcome};
 use crate::hold::via::one_way::{BUF_BYTES, Broken, OneWay};
-use crate::hold::via::refusals::{Request, printable};
+use crate::hold::via::refusals::printable;
 use crate::hold::via::relay::Session;
-use crate::report::Refusal;
+use crate::hold::via::request::{Effect, Request};
+use crate::report::{Refusal, RefusalKind};
 use crate::wire::http1::{
     BodyReader, Framing, HeaderStorage, Piece, parse_response, write_chunk, write_last_chunk,
 };
@@ -59,6 +61,9 @@ fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Reques
         Some(_) => session.take_first(),
         None => session.answered(),
     };
+    if let Some(request) = &request {
+        tally(request, head, status, session);
+    }
     if let Some(reason) = reason {
         let own = port.term.presented();
         let why = refusal(reason, head, own);
@@ -94,6 +99,47 @@ fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Reques
         session.become_opaque();
     }
     request
+}
+
+fn tally(request: &Request<Note>, head: &Head, status: u16, session: &Session<'_, Note>) {
+    if let Some(failure) = failure(head, status) {
+        return session.tally().failed(request, &failure);
+    }
+    let outcome = match status {
+        ..300 | 303 => Outcome::Done,
+        500.. => Outcome::Unavailable,
+        _ => Outcome::Declined,
+    };
+    session.tally().answered(request, outcome);
+    if let Some(target) = &request.target
+        && status < 300
+        && request.effect != Effect::None
+        && request.note.needs_path
+    {
+        session
+            .port
+            .note_existing(target.name.split('?').next().unwrap_or_default());
+    }
+}
+
+/// `None` if the answer is the store's.
+fn failure(head: &Head, status: u16) -> Option<Failure> {
+    if let Some(reason) = head.field("fencegate-reason") {
+        return Some(Failure::of(&Refusal::read(reason)));
+    }
+    if head.field(LOGIN_FIELD).is_some() {
+        return Some(Failure::login());
+    }
+    let kind = match status {
+        429 | 503 => RefusalKind::Temporary,
+        _ => RefusalKind::InDoubt,
+    };
+    head.field(FENCING_FIELD).is_none().then(|| {
+        Failure::new(
+            kind,
+            &format!("a proxy before the gate has answered with {status}"),
+        )
+    })
 }
 
 /// The refusal in an answer's fields. Most details are only in the body, so `hold` adds what it knows.

@@ -3,8 +3,9 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
+use super::effect::effect;
 use crate::hold::presented::Presented;
-use crate::hold::via::refusals::Request;
+use crate::hold::via::request::{Request, Target};
 use crate::wire::resp::addresses::Listing;
 
 /// The state of a connection, as its commands show it.
@@ -19,6 +20,8 @@ pub(super) struct Commands {
     is_in_transaction: bool,
     /// The first write of the transaction.
     queued_write: Option<String>,
+    /// Its key. The `EXEC` waits for that resource.
+    queued_target: Option<Target>,
 }
 
 /// What is known of a command's reply.
@@ -40,6 +43,8 @@ pub(super) enum Kind {
     Listing(Listing),
     Multi,
     Exec,
+    /// `DISCARD` or `QUIT`.
+    Discard,
     Reset,
     Monitor,
     /// No replies follow, but the server's data.
@@ -105,7 +110,7 @@ impl Commands {
             out.extend_from_slice(bytes);
             return None;
         }
-        let request = self.request(&name, words);
+        let request = self.request(&name, words, bytes);
         // The gate treats a wrong token more strictly if it knows that the client doesn't see the error.
         let has_token = name == "FENCE" || (&*name, &*second) == ("CLIENT", "SETNAME");
         let is_silent = has_token && request.note.is_muted && !self.is_in_transaction;
@@ -119,22 +124,26 @@ impl Commands {
         (!is_silent).then_some(request)
     }
 
-    fn request(&mut self, name: &str, words: &[&[u8]]) -> Request<Note> {
+    fn request(&mut self, name: &str, words: &[&[u8]], bytes: &[u8]) -> Request<Note> {
         let kind = Listing::of(words).map_or_else(|| kind(name, words.len()), Kind::Listing);
         let (mut what, mut is_write) = describe(words);
+        let (effect, mut target) = effect(name, words, bytes, is_write);
         let is_skipped = std::mem::take(&mut self.skips_next);
         if kind == Kind::Reset {
             self.replies_off = false;
         }
         if matches!(name, "EXEC" | "DISCARD" | "RESET") {
             self.is_in_transaction = false;
+            target = self.queued_target.take();
             if let (Some(write), Kind::Exec) = (self.queued_write.take(), kind) {
-                (what, is_write) = (format!("EXEC of {write}"), true);
+                what = format!("EXEC of {write}");
+                is_write = true;
             }
         } else if kind == Kind::Multi {
             self.is_in_transaction = true;
-        } else if self.is_in_transaction && is_write {
-            self.queued_write.get_or_insert_with(|| what.clone());
+        } else if self.is_in_transaction && is_write && self.queued_write.is_none() {
+            self.queued_write = Some(what.clone());
+            self.queued_target.clone_from(&target);
         }
         let is_muted = (is_skipped || self.replies_off) && !matches!(kind, Kind::Subscription(..));
         Request::new(
@@ -146,6 +155,7 @@ impl Commands {
                 has_token: !self.fence.is_empty(),
             },
         )
+        .with(effect, target)
     }
 }
 
@@ -159,6 +169,7 @@ fn kind(name: &str, words: usize) -> Kind {
     match name {
         "MULTI" => Kind::Multi,
         "EXEC" => Kind::Exec,
+        "DISCARD" | "QUIT" => Kind::Discard,
         "RESET" => Kind::Reset,
         "MONITOR" => Kind::Monitor,
         "SYNC" | "PSYNC" => Kind::Sync,
@@ -170,7 +181,18 @@ fn kind(name: &str, words: usize) -> Kind {
 /// The command's name with its first key, and whether it may be a write. No value is shown.
 pub(super) fn describe(words: &[&[u8]]) -> (String, bool) {
     let name = upper(words, 0);
-    let key_at = match &*name {
+
+    let is_write =
+        !name.is_empty() && !name.ends_with("_RO") && !READS.contains(&*name) && Listing::of(words).is_none();
+    let what = match key_of(&name, words).filter(|_| is_write) {
+        Some(key) => format!("{name} {}", String::from_utf8_lossy(&key[..key.len().min(400)])),
+        None => name,
+    };
+    (what, is_write)
+}
+
+pub(super) fn key_of<'w>(name: &str, words: &[&'w [u8]]) -> Option<&'w [u8]> {
+    let key_at = match name {
         "EVAL" | "EVALSHA" | "FCALL" => words.get(2).filter(|keys| **keys != b"0").map(|_| 3),
         "MIGRATE" | "BLMPOP" | "BZMPOP" => Some(3),
         "BITOP" | "LMPOP" | "ZMPOP" | "XGROUP" | "MSETEX" => Some(2),
@@ -179,17 +201,11 @@ pub(super) fn describe(words: &[&[u8]]) -> (String, bool) {
             .map(|at| at + 1),
         _ => Some(1),
     };
-    let is_write =
-        !name.is_empty() && !name.ends_with("_RO") && !READS.contains(&*name) && Listing::of(words).is_none();
-    let what = match key_at.and_then(|at| words.get(at)).filter(|_| is_write) {
-        Some(key) => format!("{name} {}", String::from_utf8_lossy(&key[..key.len().min(400)])),
-        None => name,
-    };
-    (what, is_write)
+    words.get(key_at?).copied()
 }
 
 /// The start of a word in capitals; empty if there is no such word.
-fn upper(words: &[&[u8]], at: usize) -> String {
+pub(super) fn upper(words: &[&[u8]], at: usize) -> String {
     let word = words.get(at).copied().unwrap_or_default();
     String::from_utf8_lossy(&word[..word.len().min(32)]).to_ascii_uppercase()
 }

@@ -3,7 +3,9 @@
 
 use super::cluster::Addresses;
 use super::commands::{Kind, Note, SUBSCRIPTIONS};
+use crate::hold::via::evidence::{Failure, Outcome};
 use crate::hold::via::relay::Session;
+use crate::hold::via::request::Request;
 use crate::report::Refusal;
 use crate::wire::report::{FENCING_PUSH, Fencing};
 use crate::wire::resp::addresses::Awaited;
@@ -51,6 +53,9 @@ impl Reader {
                 && bytes[at] != b'-'
                 && session.look_at_first(|first| first.note.kind) == Some(Kind::Sync);
             let (Ok((len, ends)), false) = (self.replies.read(&bytes[at..]), is_data) else {
+                if is_data && let Some(sync) = session.take_first() {
+                    session.tally().answered(&sync, Outcome::Done);
+                }
                 self.is_lost = true;
                 out.append(&mut self.start);
                 break;
@@ -117,11 +122,32 @@ impl Reader {
         }
         match self.refusal(self.kind) {
             Some(why) => self.note_refusal(why, session),
-            None => drop(session.answered()),
+            None => {
+                if let Some(request) = session.answered() {
+                    self.tally(&request, is_fine, session);
+                }
+            }
         }
         match note {
             Some(Note { is_muted: true, .. }) => Disposition::Muted,
             Some(_) | None => Disposition::Passes,
+        }
+    }
+
+    /// Notes a reply that has no reason of the gate.
+    fn tally(&self, request: &Request<Note>, is_fine: bool, session: &Session<'_, Note>) {
+        let mut tally = session.tally();
+        let begins = |code: &str| self.start.starts_with(code.as_bytes());
+        match request.note.kind {
+            // The gate answers for its `clients` exactly as a server does.
+            _ if begins("-NOAUTH ") || begins("-WRONGPASS ") => tally.failed(request, &Failure::login()),
+            Kind::Exec if !is_fine => tally.aborted(),
+            // A watched key has changed.
+            Kind::Exec if begins("*-1") || begins("_") => tally.rolled_back(),
+            Kind::Discard | Kind::Reset => tally.rolled_back(),
+            _ if !is_fine => tally.answered(request, Outcome::Unavailable),
+            _ if begins("+QUEUED\r") => tally.answered(request, Outcome::Uncommitted),
+            _ => tally.answered(request, Outcome::Done),
         }
     }
 
@@ -134,7 +160,9 @@ impl Reader {
             Some(Kind::Subscription(name, left @ 2..)) if is_awaited => {
                 session.change_first(|first| first.note.kind = Kind::Subscription(name, left - 1));
             }
-            _ if is_awaited => drop(session.take_first()),
+            _ if is_awaited && let Some(request) = session.take_first() => {
+                session.tally().answered(&request, Outcome::Done)
+            }
             _ => {}
         }
         let is_subscribed = frame.kind() == b'*' && (is_awaited || self.subscribed != [0, 0]);
@@ -160,9 +188,18 @@ impl Reader {
     }
 
     fn note_refusal(&mut self, why: Refusal, session: &Session<'_, Note>) {
+        let failure = Failure::of(&why);
         let (what, is_write) = match session.take_first() {
-            Some(request) => (request.what, request.is_write),
-            None => ("a command".into(), true),
+            Some(request) => {
+                session.tally().failed(&request, &failure);
+                (request.what, request.is_write)
+            }
+            None => {
+                session
+                    .tally()
+                    .failed(&Request::prelude("a connection"), &failure);
+                ("a command".into(), true)
+            }
         };
         session.port.refusals.note(is_write.then_some(&what), &why);
         if why.is_for_token() {

@@ -1,0 +1,219 @@
+//! Follows the requests and the transactions of one connection. Without `--strict`, it does nothing.
+
+use std::time::Instant;
+
+use super::{KEPT_MAX, Missing, Repetition, Write};
+use crate::hold::via::Port;
+use crate::hold::via::refusals::printable;
+use crate::hold::via::request::{Effect, Fingerprint, Request, Target};
+use crate::report::{Refusal, RefusalKind};
+
+pub(in crate::hold::via) struct Tally<'p> {
+    port: &'p Port,
+    /// In SQL, the login decides the target of all statements.
+    pub(in crate::hold::via) database: Option<Target>,
+    /// The client has said goodbye, or has ended its side.
+    pub(in crate::hold::via) has_left: bool,
+    /// The writes of the open transaction. In SQL the first stands for all, because a second try may get other keys.
+    uncommitted: Vec<Write>,
+    /// It counts at the connection's end, unless the client goes on and shows what it wants.
+    failed_prelude: Option<Missing>,
+    last_failure: Option<Failure>,
+}
+
+/// What the store says about a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::hold::via) enum Outcome {
+    /// It has succeeded, and no transaction is open.
+    Done,
+    /// It takes effect with a later [`Outcome::Done`].
+    Uncommitted,
+    /// The store's own error. That is the job's business.
+    Declined,
+    /// The same, but the store may not have looked at the request. So this repeats no write.
+    Unavailable,
+}
+
+/// Why the store has not answered a request.
+#[derive(Clone)]
+pub(in crate::hold::via) struct Failure {
+    kind: RefusalKind,
+    why: String,
+}
+
+impl<'p> Tally<'p> {
+    pub(in crate::hold::via) fn new(port: &'p Port) -> Self {
+        Tally {
+            port,
+            database: None,
+            has_left: false,
+            uncommitted: Vec::new(),
+            failed_prelude: None,
+            last_failure: None,
+        }
+    }
+
+    pub(in crate::hold::via) fn answered<N>(&mut self, request: &Request<N>, outcome: Outcome) {
+        let Some(evidence) = &self.port.evidence else {
+            return;
+        };
+        let mut evidence = evidence.lock();
+        if request.effect != Effect::None {
+            self.failed_prelude = None;
+            evidence.note_alive(self.port.number);
+            evidence.has_reached_store |= request.effect != Effect::Prelude;
+        }
+        match (outcome, self.write_of(request)) {
+            (Outcome::Done, write) => {
+                self.last_failure = None;
+                for write in self.uncommitted.drain(..).chain(write) {
+                    evidence.note_written(write);
+                }
+            }
+            (Outcome::Uncommitted, Some(write)) if self.keeps_more() => self.uncommitted.push(write),
+            (Outcome::Declined, Some(write)) => evidence.note_answered(&write),
+            (Outcome::Uncommitted | Outcome::Declined | Outcome::Unavailable, _) => {}
+        }
+    }
+
+    /// The open transaction fails with the request.
+    pub(in crate::hold::via) fn failed<N>(&mut self, request: &Request<N>, failure: &Failure) {
+        if !self.port.is_strict() {
+            return;
+        }
+        match request.effect {
+            Effect::None => {}
+            Effect::Prelude => self.failed_prelude = Some(self.missing_prelude(request, failure)),
+            _ => self.failed_prelude = None,
+        }
+        if self.keeps_more() {
+            self.uncommitted.extend(self.write_of(request));
+        }
+        self.transaction_failed(failure);
+    }
+
+    pub(in crate::hold::via) fn transaction_failed(&mut self, failure: &Failure) {
+        let Some(evidence) = &self.port.evidence else {
+            return;
+        };
+        for write in self.uncommitted.drain(..) {
+            // A client that has not waited for the refusal may have begun its next try.
+            let since = match self.has_left || failure.kind == RefusalKind::InDoubt {
+                true => write.sent_at,
+                false => Instant::now(),
+            };
+            let repetition = match failure.kind {
+                RefusalKind::Temporary | RefusalKind::Unreachable => Repetition::SameResource,
+                RefusalKind::Token | RefusalKind::InDoubt | RefusalKind::Final => Repetition::SameWrite,
+            };
+            evidence.lock().note_missing(Missing {
+                write,
+                why: failure.why.clone(),
+                repetition,
+                since,
+                node: None,
+            });
+        }
+        self.last_failure = Some(failure.clone());
+    }
+
+    /// The transaction can't commit. That counts if the gate has refused a part of it.
+    pub(in crate::hold::via) fn aborted(&mut self) {
+        match self.last_failure.take() {
+            Some(failure) => self.transaction_failed(&failure),
+            None => self.rolled_back(),
+        }
+    }
+
+    /// The client or the store has given the transaction up.
+    pub(in crate::hold::via) fn rolled_back(&mut self) {
+        self.uncommitted.clear();
+    }
+
+    /// The connection has ended, and these requests have no answer.
+    pub(in crate::hold::via) fn ended<N>(&mut self, unanswered: &[Request<N>]) {
+        // A database's session ends with its refusal.
+        let refusal = self.last_failure.clone().filter(|_| self.database.is_some());
+        let failure = refusal.unwrap_or_else(Failure::broken);
+        for request in unanswered {
+            match request.effect {
+                Effect::Pop(_) => {}
+                Effect::Prelude if self.has_left => {}
+                _ => self.failed(request, &failure),
+            }
+        }
+        if !self.has_left {
+            self.transaction_failed(&failure);
+        }
+    }
+
+    fn keeps_more(&self) -> bool {
+        self.uncommitted.len() < if self.database.is_some() { 1 } else { KEPT_MAX }
+    }
+
+    fn write_of<N>(&self, request: &Request<N>) -> Option<Write> {
+        Some(self.described(request, request.effect.fingerprint()?))
+    }
+
+    fn described<N>(&self, request: &Request<N>, fingerprint: Fingerprint) -> Write {
+        Write {
+            what: request.what.clone(),
+            fingerprint: Fingerprint::of((fingerprint, &self.database)),
+            target: self.database.as_ref().or(request.target.as_ref()).cloned(),
+            is_new_folder: matches!(request.effect, Effect::NewFolder(_)),
+            sent_at: request.sent_at,
+        }
+    }
+
+    /// Stands for the write that may have followed. After a final refusal, nothing repeats it.
+    fn missing_prelude<N>(&self, request: &Request<N>, failure: &Failure) -> Missing {
+        let is_final = matches!(failure.kind, RefusalKind::Token | RefusalKind::Final);
+        let node = (!is_final).then_some(self.port.number);
+        Missing {
+            write: self.described(request, Fingerprint::of(node)),
+            why: failure.why.clone(),
+            repetition: match self.database {
+                _ if is_final => Repetition::SameWrite,
+                Some(_) => Repetition::SameResource,
+                None => Repetition::AnyWrite,
+            },
+            since: request.sent_at,
+            node,
+        }
+    }
+}
+
+impl Drop for Tally<'_> {
+    fn drop(&mut self) {
+        if let (Some(evidence), Some(missing)) = (&self.port.evidence, self.failed_prelude.take()) {
+            evidence.lock().note_missing(missing);
+        }
+    }
+}
+
+impl Failure {
+    pub(in crate::hold::via) fn new(kind: RefusalKind, why: &str) -> Failure {
+        Failure {
+            kind,
+            why: printable(why),
+        }
+    }
+
+    pub(in crate::hold::via) fn of(refusal: &Refusal) -> Failure {
+        Failure::new(refusal.kind(), &refusal.to_string())
+    }
+
+    pub(in crate::hold::via) fn broken() -> Failure {
+        Failure::new(
+            RefusalKind::InDoubt,
+            "its connection has ended too early; check that the gate and the store run",
+        )
+    }
+
+    pub(in crate::hold::via) fn login() -> Failure {
+        Failure::new(
+            RefusalKind::Final,
+            "the login was missing or wrong; correct the job's login, or the listener's clients",
+        )
+    }
+}

@@ -1,0 +1,44 @@
+//! What a command of Redis means for `--strict`.
+
+use super::commands::{key_of, upper};
+use crate::hold::via::request::{Effect, Fingerprint, Target};
+
+/// The effect of a command and its first key. `may_write` is false for the commands that are known to change no key.
+pub(super) fn effect(name: &str, words: &[&[u8]], bytes: &[u8], may_write: bool) -> (Effect, Option<Target>) {
+    let has = |wanted: &str| {
+        words
+            .iter()
+            .any(|word| word.eq_ignore_ascii_case(wanted.as_bytes()))
+    };
+    let fingerprint = || Fingerprint::of_start(bytes);
+    let key = || Some(Target::named(key_of(name, words).unwrap_or(name.as_bytes())));
+    match name {
+        "" | "QUIT" | "RESET" | "FENCE" | "EXEC" | "DISCARD" | "UNWATCH" | "COMMAND" => (Effect::None, None),
+        "CLIENT" if matches!(&*upper(words, 1), "LIST" | "INFO" | "KILL") => (Effect::Read, None),
+        "AUTH" | "HELLO" | "CLIENT" | "SELECT" | "MULTI" | "ASKING" | "READONLY" | "READWRITE" => {
+            (Effect::Prelude, None)
+        }
+        "WATCH" => (Effect::Prelude, key()),
+        "PUBLISH" | "SPUBLISH" => (Effect::Write(fingerprint()), None),
+        "FUNCTION" | "ACL"
+            if matches!(
+                &*upper(words, 1),
+                "LOAD" | "DELETE" | "FLUSH" | "RESTORE" | "SETUSER" | "DELUSER"
+            ) =>
+        {
+            (Effect::Write(fingerprint()), None)
+        }
+        // Libraries try these by themselves, and they change no data.
+        "CONFIG" | "CLUSTER" | "SENTINEL" | "SCRIPT" | "FUNCTION" | "ACL" | "MODULE" | "SLOWLOG"
+        | "LATENCY" | "LASTSAVE" => (Effect::Read, None),
+        "SORT" | "GEORADIUS" | "GEORADIUSBYMEMBER" if !has("STORE") && !has("STOREDIST") => {
+            (Effect::Read, key())
+        }
+        "BLPOP" | "BRPOP" | "BLMOVE" | "BRPOPLPUSH" | "BLMPOP" | "BZPOPMIN" | "BZPOPMAX" | "BZMPOP" => {
+            (Effect::Pop(fingerprint()), key())
+        }
+        "XREADGROUP" if has("BLOCK") => (Effect::Pop(fingerprint()), key()),
+        _ if may_write => (Effect::Write(fingerprint()), key()),
+        _ => (Effect::Read, key()),
+    }
+}

@@ -1,0 +1,119 @@
+//! What `hold` keeps of a request until its answer has come.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Instant;
+
+use super::Question;
+
+pub(super) struct Request<N> {
+    /// For messages, as `PUT /a/b`. It has nothing secret.
+    pub(super) what: String,
+    /// A refusal for its token fails the job, also without `--strict`. This is coarser than `effect`.
+    pub(super) is_write: bool,
+    pub(super) effect: Effect,
+    pub(super) target: Option<Target>,
+    pub(super) note: N,
+    pub(super) sent_at: Instant,
+}
+
+/// What a request means for `--strict`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Effect {
+    /// It is no evidence, and its failure doesn't count.
+    None,
+    /// A login, a `BEGIN` or the like. If it fails, the client may give up a write that `hold` never sees.
+    Prelude,
+    Read,
+    Write(Fingerprint),
+    /// A write that waits for data. An idle worker always has one without an answer.
+    Pop(Fingerprint),
+    /// A write that changes nothing if its folder or bucket exists.
+    NewFolder(Fingerprint),
+}
+
+/// Stays the same if a client sends a write again.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(super) struct Fingerprint(u64);
+
+/// A path, a key or a database. Only the gate knows its resource.
+#[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
+pub(super) struct Target {
+    pub(super) name: String,
+    /// For HTTP.
+    pub(super) host: Option<String>,
+}
+
+impl<N> Request<N> {
+    pub(super) fn new(what: String, is_write: bool, note: N) -> Request<N> {
+        Request {
+            what,
+            is_write,
+            effect: Effect::None,
+            target: None,
+            note,
+            sent_at: Instant::now(),
+        }
+    }
+
+    pub(super) fn with(self, effect: Effect, target: Option<Target>) -> Request<N> {
+        Request {
+            effect,
+            target,
+            ..self
+        }
+    }
+}
+
+impl Request<()> {
+    pub(super) fn prelude(what: &str) -> Request<()> {
+        Request::new(what.into(), false, ()).with(Effect::Prelude, None)
+    }
+}
+
+impl Effect {
+    /// `Some` for each kind of write.
+    pub(super) fn fingerprint(self) -> Option<Fingerprint> {
+        match self {
+            Effect::Write(own) | Effect::Pop(own) | Effect::NewFolder(own) => Some(own),
+            Effect::None | Effect::Prelude | Effect::Read => None,
+        }
+    }
+
+    /// The effect of a request with both parts. The first write stands for all.
+    pub(super) fn and(self, next: Effect) -> Effect {
+        match (self, next) {
+            (_, Effect::None) | (Effect::Read, Effect::Prelude) => self,
+            _ if self.fingerprint().is_some() => self,
+            _ => next,
+        }
+    }
+}
+
+impl Fingerprint {
+    pub(super) fn of(parts: impl Hash) -> Fingerprint {
+        let mut hasher = DefaultHasher::new();
+        parts.hash(&mut hasher);
+        Fingerprint(hasher.finish())
+    }
+
+    /// Only the start of a long message is always at hand.
+    pub(super) fn of_start(bytes: &[u8]) -> Fingerprint {
+        Fingerprint::of(&bytes[..bytes.len().min(1024)])
+    }
+}
+
+impl Target {
+    pub(super) fn named(name: &[u8]) -> Target {
+        Target {
+            name: String::from_utf8_lossy(&name[..name.len().min(1024)]).into_owned(),
+            host: None,
+        }
+    }
+
+    pub(super) fn question(&self) -> Question<'_> {
+        Question {
+            host: self.host.as_deref(),
+            ..Question::about(&self.name)
+        }
+    }
+}

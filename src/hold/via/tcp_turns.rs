@@ -1,0 +1,113 @@
+//! Plain TCP under `--strict`. `hold` can't read the bytes, so all that the client sends is a write. It has arrived
+//! when the store sends something back, or when the session ends in good order.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+
+use super::evidence::{Failure, Outcome, Tally};
+use super::one_way::{Broken, OneWay};
+use super::relay::{End, Session};
+use super::request::{Effect, Fingerprint, Request};
+use super::{Caught, Port, Purpose, tcp, tcp_node};
+use crate::wire::destination::{Answer, Destination};
+
+/// Which side of a session has sent last.
+#[derive(Default)]
+pub(super) struct Turns {
+    /// When the client has sent its last bytes, if the store has sent none since.
+    unanswered: Mutex<Option<Instant>>,
+    has_answer: AtomicBool,
+}
+
+impl Turns {
+    pub(super) async fn pass_requests(&self, bytes: &mut OneWay) -> Result<(), Broken> {
+        bytes.pass(bytes.received.len()).await?;
+        while bytes.receive().await? {
+            *self.unanswered.lock() = Some(Instant::now());
+            bytes.pass(bytes.received.len()).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn pass_answers(
+        &self,
+        bytes: &mut OneWay,
+        session: &Session<'_, ()>,
+    ) -> Result<(), Broken> {
+        while bytes.receive().await? {
+            if !self.has_answer.swap(true, Relaxed) {
+                // The session waits no more.
+                session.change_first(|first| first.target = None);
+            }
+            if let Some(write) = self.take_unanswered(session.port) {
+                session.tally().answered(&write, Outcome::Done);
+            }
+            bytes.pass(bytes.received.len()).await?;
+        }
+        Ok(())
+    }
+
+    /// Decides about the client's last bytes. They may be a lost write, or only a goodbye.
+    pub(super) async fn judge(&self, end: End, port: &Port) {
+        let mut tally = Tally::new(port);
+        let has_answer = self.has_answer.load(Relaxed);
+        let Some(write) = self.take_unanswered(port) else {
+            if end.is_broken && !end.is_by_client && !has_answer && !port.is_caught() {
+                tally.failed(&Request::prelude(&tcp::session(port)), &Failure::broken());
+            }
+            return;
+        };
+        let is_lost = match (end.is_by_client, end.is_broken) {
+            (true, false) => write.sent_at.elapsed() > PROMPT && !is_alive(port).await,
+            (true, true) => !has_answer || !is_alive(port).await,
+            (false, false) => !is_alive(port).await,
+            (false, true) => true,
+        };
+        if is_lost {
+            tally.failed(&write, &Failure::broken());
+        } else if !has_answer {
+            tally.answered(&write, Outcome::Done);
+        }
+    }
+
+    fn take_unanswered(&self, port: &Port) -> Option<Request<()>> {
+        let sent_at = self.unanswered.lock().take().filter(|_| port.is_strict())?;
+        Some(Request {
+            sent_at,
+            effect: Effect::Write(Fingerprint::of(())),
+            ..Request::new(tcp::session(port), true, ())
+        })
+    }
+}
+
+/// A store that dies ends its connections as one that has read a goodbye does. An empty session shows the difference.
+async fn is_alive(port: &Port) -> bool {
+    let node = match port.purpose {
+        Purpose::Caught(caught) => caught,
+        Purpose::Given | Purpose::FromReply => Caught {
+            catch: 0,
+            // A listener with one store takes any address.
+            destination: Destination {
+                address: SocketAddr::from((Ipv4Addr::LOCALHOST, 1)),
+                is_only: true,
+            },
+            fallback: None,
+        },
+    };
+    sleep(DYING).await;
+    match timeout(PROBE_MAX, tcp_node::open(port, port.term.presented(), node)).await {
+        Ok(Ok((_, Answer::Refused(_))) | Err(_)) | Err(_) => false,
+        Ok(Ok(_)) => true,
+    }
+}
+
+/// If the store ends a session as soon as its client has, nothing is asked.
+const PROMPT: Duration = Duration::from_millis(250);
+/// A dying process may close its listener after its connections.
+const DYING: Duration = Duration::from_millis(100);
+const PROBE_MAX: Duration = Duration::from_secs(4);
