@@ -120,7 +120,7 @@ class Trial:
                 way += ["--claim", gate]
             lock = ["--lock", f"etcd://{self.stage.etcd.address}:2379/{self.label}", "--ttl", f"{ttl}s", "--grace", "2s"]
             host = self.hosts.successor if successor else self.hosts.holder
-            hold = host.command(os.environ["FENCEGATE_BIN"], "hold", *lock, *way, "--")
+            hold = host.command(os.environ["FENCEGATE_BIN"], "hold", "--strict", *lock, *way, "--")
         job = Job(f"{self.label}-{len(self._jobs) + 1}-{verb}-{route.name.lower()}")
         environment = {"ADDRESS": self.address, **self.client.variables, **variables}
         await job.start(hold, [*self.client.command(), verb, name], environment)

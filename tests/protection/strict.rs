@@ -1,6 +1,6 @@
 //! `hold` warns of an unprotected job, and `--strict` fails it. The jobs are real clients.
 
-use super::{Job, orders};
+use super::{Job, on_several_hosts, orders};
 use crate::harness::backends::{Apache, ProgramOutput};
 use crate::harness::gate::sessions::{database, tcp};
 use crate::harness::gate::{RULE, Setup, rule_with};
@@ -224,4 +224,29 @@ fn a_gate_of_the_last_release_serves_the_job_but_is_not_enough_for_strict() {
         assert!(crate::harness::gate::fences(&gate).is_empty(), "{}", case.url);
         says(&case.hold(&job, gate.port, ""), 0, "upgrade the gate");
     }
+}
+
+#[test]
+fn the_exit_code_says_whether_all_writes_have_arrived_over_http() {
+    on_several_hosts("evidence/run.py", "http");
+}
+
+#[test]
+fn the_exit_code_says_whether_all_writes_have_arrived_over_redis() {
+    on_several_hosts("evidence/run.py", "redis");
+}
+
+#[test]
+fn the_exit_code_says_whether_all_writes_have_arrived_over_postgres() {
+    on_several_hosts("evidence/run.py", "postgres");
+}
+
+#[test]
+fn the_exit_code_says_whether_all_writes_have_arrived_over_mysql() {
+    on_several_hosts("evidence/run.py", "mysql");
+}
+
+#[test]
+fn the_exit_code_says_whether_all_writes_have_arrived_over_tcp() {
+    on_several_hosts("evidence/run.py", "tcp");
 }

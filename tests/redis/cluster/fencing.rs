@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::Stdio;
 
-use super::nodes::{Cluster, DEBIAN, KEYS, SLOTS, hold, listeners};
+use super::nodes::{Cluster, DEBIAN, KEYS, SLOTS, hold, hold_with, listeners};
 use crate::harness::backends;
 use crate::harness::gate::dice::rounds;
 use crate::harness::gate::is_long_run;
@@ -24,9 +24,9 @@ fn all_stale_writes_are_refused(program: &Path) {
     let url = format!("redis://127.0.0.1:{port}");
     let by_python = format!("{python} {CLIENT} write $P $FENCING_TOKEN");
     let by_cli = "seq 0 29 | sed \"s/.*/SET orders:& $FENCING_TOKEN/\" | redis-cli -c -p $P";
-    let said = backends::run(&mut hold(35, &url, &by_python));
+    let said = backends::run(&mut hold_with(&["--strict"], 35, &url, &by_python));
     assert_eq!(said.is_fine().out, "30 written, 0 stale\n");
-    let said = backends::run(&mut hold(36, &url, by_cli));
+    let said = backends::run(&mut hold_with(&["--strict"], 36, &url, by_cli));
     assert_eq!(said.is_fine().out.matches("OK").count(), 30);
     let said = backends::run(&mut hold(35, &url, &by_python));
     assert_eq!((said.code, &*said.out), (Some(76), "0 written, 30 stale\n"));

@@ -163,8 +163,13 @@ impl Listeners {
 
 /// `hold` with this token, with `$V` for this URL and `$P` for its local port, and with a shell script as its job.
 pub fn hold(token: u64, url: &str, script: &str) -> Command {
+    hold_with(&[], token, url, script)
+}
+
+pub fn hold_with(flags: &[&str], token: u64, url: &str, script: &str) -> Command {
     let mut command = backends::program(program().to_str().unwrap(), &std::env::temp_dir());
     command.args(["hold", "--ttl", "10m", "--lock", &format!("exec:echo {token}")]);
+    command.args(flags);
     command.args(["--via", &format!("V={url}"), "--", "sh", "-c"]);
     command.arg(format!("P=${{V##*:}}; {script}"));
     command

@@ -1,0 +1,129 @@
+"""A job that ignores all errors. It takes a step for each line of its input, and then prints a line.
+
+Arguments: the protocol, and the store's port, which it uses unless `STORE` has a URL.
+"""
+
+import base64
+import importlib
+import os
+import socket
+import subprocess
+import sys
+from contextlib import suppress
+
+
+class Http:
+    def __init__(self, port, user="job"):
+        self.connection = importlib.import_module("http.client").HTTPConnection("127.0.0.1", port)
+        self.fields = {"Authorization": "Basic " + base64.b64encode(f"{user}:secret".encode()).decode()}
+
+    def send(self, method, path, body=None):
+        self.connection.request(method, path, body, self.fields)
+        answer = self.connection.getresponse()
+        answer.read()
+        return answer.status
+
+    def write(self, name):
+        self.send("PUT", f"/{name}", b"1")
+
+    def read(self, name):
+        return self.send("GET", f"/{name}") == 200
+
+    def err(self):
+        self.send("DELETE", "/a/nothing")
+
+
+class Redis:
+    def __init__(self, port, user=None):
+        self.connection = socket.create_connection(("127.0.0.1", port)).makefile("rwb")
+        if user:
+            self.send("AUTH", user, "secret")
+
+    def tell(self, *words):
+        self.connection.write(" ".join(words).encode() + b"\r\n")
+        self.connection.flush()
+
+    def send(self, *words):
+        self.tell(*words)
+        return self.connection.readline()
+
+    def write(self, name):
+        self.send("SET", name.replace("/", ":"), "1")
+
+    def post(self, name):
+        self.tell("SET", name.replace("/", ":"), "1")
+
+    def read(self, name):
+        return {b":0\r\n": False, b":1\r\n": True}[self.send("EXISTS", name.replace("/", ":"))]
+
+    def err(self):
+        self.send("INCRBY", "a:n", "word")
+
+    def begin(self):
+        self.send("MULTI")
+
+    def commit(self):
+        self.send("EXEC")
+
+    def rollback(self):
+        self.send("DISCARD")
+
+
+class Sql:
+    def send(self, *words):
+        cursor = self.connection.cursor()
+        cursor.execute(" ".join(words))
+        return cursor
+
+    def write(self, name):
+        self.send(f"INSERT INTO t VALUES ('{name}')")
+
+    def read(self, name):
+        return self.send(f"SELECT count(*) FROM t WHERE name = '{name}'").fetchone()[0] > 0
+
+    def err(self):
+        self.send("INSERT INTO nothing VALUES (1)")
+
+    def begin(self):
+        self.send("BEGIN")
+
+    def commit(self):
+        self.send("COMMIT")
+
+    def rollback(self):
+        self.send("ROLLBACK")
+
+
+class Postgres(Sql):
+    def __init__(self, port, user="job"):
+        self.connection = importlib.import_module("psycopg2").connect(host="127.0.0.1", port=port, user=user, dbname="postgres")
+        self.connection.autocommit = True
+
+
+class Mysql(Sql):
+    def __init__(self, port, user="job"):
+        self.connection = importlib.import_module("pymysql").connect(host="127.0.0.1", port=port, user=user, db="app", autocommit=True)
+
+
+CLIENTS = {"http": Http, "redis": Redis, "tcp": Redis, "postgres": Postgres, "mysql": Mysql}
+
+
+def main(protocol, store_port):
+    port = int(os.environ.get("STORE", store_port).rpartition(":")[2].partition("/")[0])
+    client = None
+    print(flush=True)
+    for line in sys.stdin:
+        verb, *words = line.split()
+        with suppress(Exception):
+            if verb == "connect":
+                client = None
+                client = CLIENTS[protocol](port, *words)
+            elif verb == "sh":
+                subprocess.run(["sh", "-c", f"PORT={port}; {line[3:]}"], stdin=subprocess.DEVNULL, stdout=sys.stderr, check=False)
+            else:
+                getattr(client, verb)(*words)
+        print(flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

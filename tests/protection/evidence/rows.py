@@ -1,0 +1,86 @@
+"""What happens to a job under `hold --strict`, and its exit code.
+
+A step in capitals is a method of `Scene`, and any other one is the job's. `&` doesn't wait for the job. In HTTP and Redis,
+`a/` and `b/` are two resources, and no rule has `z/`. `#` becomes a text that only this job has.
+"""
+
+ALL = "http redis postgres mysql tcp"
+READABLE = "http redis postgres mysql"
+KEYED = "http redis"
+TRANSACTIONS = "redis postgres mysql"
+FIRST = "connect; write a/#1"
+SECOND = "connect; write a/#2"
+READ = "connect; read a/0"
+IS_READY = "sh pg_isready -h 127.0.0.1 -p $PORT -U job -d postgres"
+# These use the extended protocol.
+BIND = """sh python3 -c "__import__('psycopg').connect('host=127.0.0.1 port=$PORT user=job dbname=postgres', autocommit=True).execute("""
+BOUND_WRITE = BIND + "'INSERT INTO t VALUES (%s)', ['a/#2'], prepare=True)\""
+BOUND_READ = BIND + "'SELECT %s', [1], prepare=True)\""
+
+# The code is 0 exactly if the store has each name with a `#`.
+COMPARED = [
+    ("healthy", ALL, 0, f"{FIRST}; err; {SECOND}"),
+    ("only reads", ALL, 0, READ),
+    ("the store is down", ALL, 76, f"{FIRST}; KILL_STORE; {SECOND}"),
+    ("the store is down for curl", "http", 76, "KILL_STORE; sh curl -sT /etc/passwd 127.0.0.1:$PORT/a/#1"),
+    ("the store is down for redis-cli", "redis tcp", 76, "KILL_STORE; sh redis-cli -p $PORT SET a:#1 1"),
+    ("the store comes back", ALL, 0, f"KILL_STORE; {FIRST}; START_STORE; {FIRST}"),
+    ("the store dies in a write", ALL, 76, f"{FIRST}; FREEZE_STORE; &write a/#2; KILL_STORE"),
+    ("the store dies between two writes", ALL, 76, f"{FIRST}; KILL_STORE; write a/#2"),
+    ("the store dies after the work", ALL, 0, f"{FIRST}; KILL_STORE"),
+    ("the store dies with a write that it has read", "tcp", 76, f"{FIRST}; send CLIENT PAUSE 99000 WRITE; &write a/#2; KILL_STORE"),
+    ("the store is too slow", KEYED, 76, f"IMPATIENT; {FIRST}; FREEZE_STORE; write a/#2; KILL_STORE"),
+    ("a read fails", READABLE, 0, f"{FIRST}; KILL_GATE; read a/0"),
+    ("a read finds no gate", "http", 0, f"{FIRST}; KILL_GATE; {READ}"),
+    ("a read finds no gate", "redis", 0, f"{FIRST}; KILL_GATE; sh redis-cli -p $PORT GET a:0"),
+    ("the gate comes back", KEYED, 0, f"KILL_GATE; connect; write a/try; START_GATE; {FIRST}"),
+    ("the gate is down", ALL, 76, f"{FIRST}; KILL_GATE; {SECOND}"),
+    ("a read repeats no write", READABLE, 76, f"KILL_GATE; {FIRST}; START_GATE; {READ}"),
+    ("the gate dies in a write", ALL, 76, f"{FIRST}; FREEZE_GATE; &write a/#2; KILL_GATE"),
+    ("the gate dies between two writes", ALL, 76, f"{FIRST}; KILL_GATE; write a/#2"),
+    ("a lost write is repeated", ALL, 0, f"{FIRST}; FREEZE_GATE; &write a/#2; START_GATE; {SECOND}"),
+    ("another write repeats no lost one", READABLE, 76, f"{READ}; FREEZE_GATE; &write a/#1; START_GATE; {SECOND}"),
+    ("draining", ALL, 76, f"{FIRST}; CRASH 50ms; {SECOND}"),
+    ("draining, and repeated", ALL, 0, f"CRASH 50ms; {FIRST}; START_GATE; {FIRST}"),
+    ("draining, and another name", READABLE, 0, f"CRASH 50ms; connect; write a/try; START_GATE; {SECOND}"),
+    ("draining, and another resource", KEYED, 76, f"CRASH 50ms; {FIRST}; START_GATE; connect; write b/#2"),
+    ("draining, and an error", READABLE, 76, f"CRASH 50ms; {FIRST}; START_GATE; connect; err"),
+    ("a wait is explained", ALL, 76, "CRASH 99s; &connect; &write a/#1; SAYS after the gate's crash; KILL_GATE"),
+    ("a slow store is no wait", READABLE, 0, f"{FIRST}; FREEZE_STORE; &write a/#2; STAYS_SILENT"),
+    ("a drain is explained", "http", 76, "OLDER_WRITE; connect; &write a/#1; SAYS until older writes have settled; KILL_GATE; KILL_STORE"),
+    ("overloaded", ALL, 76, f"{FIRST}; OVERLOAD; {SECOND}"),
+    ("stale", ALL, 76, f"{FIRST}; OTHER_HOLDER 999; {SECOND}"),
+    ("no rule for a name", KEYED, 76, f"{FIRST}; write z/#3; {SECOND}"),
+    ("no rule for a user", "postgres mysql", 76, f"connect other; write a/#1; {SECOND}"),
+    ("a wrong login", KEYED, 76, "LOGINS; connect other; write a/#1; connect job; write a/#2"),
+    ("a reader", KEYED, 76, "LOGINS; connect reader; read a/0; write a/#1"),
+    ("a challenge", "http", 0, "LOGINS; sh curl -s --anyauth -u job:secret -T /etc/passwd 127.0.0.1:$PORT/a/#1"),
+    ("HTTP/2", "http", 76, f"{FIRST}; sh curl -s --http2-prior-knowledge -X PUT -d 1 127.0.0.1:$PORT/z/#2"),
+    ("a folder that exists", "http", 0, f"connect; send MKCOL /a; {FIRST}"),
+    ("a new folder", "http", 76, f"connect; send MKCOL /z/#2/; {FIRST}"),
+    ("a library's probe", "redis", 0, f"{FIRST}; send CONFIG SET notify-keyspace-events Ex; tell BLPOP a:list 0"),
+    ("a pipeline", "redis", 76, f"{FIRST}; post a/#2; post z/#3; post a/#4"),
+    ("no replies", "redis", 0, f"{FIRST}; tell CLIENT REPLY OFF; post a/#2"),
+    ("no replies, and no rule", "redis", 76, f"{FIRST}; tell CLIENT REPLY OFF; post z/#2"),
+    ("a transaction without a rule", "redis", 76, f"{FIRST}; begin; write z/#2; write a/#3; commit"),
+    ("a transaction is cut", TRANSACTIONS, 76, f"{FIRST}; begin; write a/#2; KILL_GATE; commit"),
+    ("a transaction is repeated", TRANSACTIONS, 0, "connect; begin; write a/#1; START_GATE; commit; connect; begin; write a/#1; commit"),
+    ("a rollback repeats nothing", TRANSACTIONS, 76, f"KILL_GATE; {FIRST}; START_GATE; connect; begin; write a/#1; rollback"),
+    ("the job gives a transaction up", TRANSACTIONS, 0, f"{FIRST}; begin; write a/try; connect"),
+    ("a prepared write repeats", "postgres", 0, f"KILL_GATE; {SECOND}; START_GATE; {BOUND_WRITE}"),
+    ("a prepared read doesn't", "postgres", 76, f"KILL_GATE; {SECOND}; START_GATE; {BOUND_READ}"),
+    ("the job waits for the gate", "postgres", 0, f"KILL_GATE; {IS_READY}; START_GATE; {READ}"),
+    ("one of two gates is down", "postgres mysql", 0, f"TWO_GATES; {FIRST}; {READ}"),
+    ("a leader", ALL, 0, f"FOLLOW; {FIRST}"),
+    ("a leader's write is refused", ALL, 76, f"FOLLOW; {FIRST}; CRASH 50ms; {SECOND}"),
+]
+
+# The store's contents don't decide here.
+OTHERS = [
+    ("a bare connection", ALL, 76, "connect"),
+    ("an accepted pg_isready", "postgres", 76, IS_READY),
+    ("a refused pg_isready", "postgres", 76, f"{IS_READY} -U other"),
+    ("only a refused read", KEYED, 76, f"KILL_STORE; {READ}"),
+    ("only a wrong login", KEYED, 76, "LOGINS; connect other; read a/0"),
+    ("without --strict", READABLE, 0, f"LENIENT; CRASH 50ms; {FIRST}"),
+]

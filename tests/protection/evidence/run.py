@@ -1,0 +1,209 @@
+"""Plays `rows.py` for one protocol, with a job under `--via` and one under `--catch` side by side.
+
+Arguments: the protocol, a folder that isn't used, and fencegate. `SCENARIO=TEXT` chooses rows by name.
+The exit code is 77 if this machine has no sandbox.
+"""
+
+import json
+import os
+import re
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+import rows
+import sandbox
+import servers
+from job import CLIENTS
+from servers import GATE_PORT, STORE_PORT, Server, until
+from setting import DATA, PATIENCE
+
+JOB = Path(__file__).resolve().with_name("job.py")
+PROTOCOL = sys.argv[1]
+FENCEGATE = str(Path(sys.argv[3]).resolve())
+WAYS = {"via": "--via=STORE", "catch": f"--catch=127.0.0.1:{STORE_PORT}"}
+BEFORE_JOBS = ["LENIENT", "TWO_GATES", "FOLLOW"]
+
+
+class Job:
+    def __init__(self, name, options):
+        self.name = name
+        self.log = Path(f"{name}.log")
+        self.unanswered = 1
+        command = [FENCEGATE, "hold", *options, "--", sys.executable, "-B", JOB, PROTOCOL, str(STORE_PORT)]
+        with self.log.open("w") as log:
+            self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True)
+
+    def begin(self, step):
+        print(step.replace("#", self.name), file=self.process.stdin, flush=True)
+        self.unanswered += 1
+
+    def wait(self):
+        while self.unanswered:
+            assert self.process.stdout.readline(), self.log.read_text()
+            self.unanswered -= 1
+
+    def end(self):
+        self.process.communicate(timeout=PATIENCE)
+        return self.process.returncode
+
+
+class Scene:
+    def __init__(self):
+        self.store = servers.start_store(PROTOCOL)
+        self.gate = None
+        self.etcd = None
+
+    def play(self, number, steps):
+        """Returns the ended jobs."""
+        self.listener = servers.listener(PROTOCOL)
+        self.start_gate()
+        self.start_jobs(number, steps)
+        for step in steps:
+            verb, *rest = step.split(maxsplit=1)
+            if not verb.isupper():
+                self.let_jobs(step)
+            elif verb not in BEFORE_JOBS:
+                getattr(self, verb.lower())(*rest)
+        for job in self.jobs:
+            job.end()
+        self.start_store()
+        return self.jobs
+
+    def start_jobs(self, number, steps):
+        url = servers.URLS[PROTOCOL].format(("127.0.0.1:9," if "TWO_GATES" in steps else "") + f"127.0.0.1:{GATE_PORT}")
+        options = ["--lock=exec:echo 7", "--ttl=10m"]
+        if "FOLLOW" in steps:
+            self.etcd = self.etcd or Server("etcd", lambda: socket.create_connection(("127.0.0.1", 2379)))
+            options = [f"--follow=etcd://127.0.0.1:2379/row{number}", "--identity=me"]
+        if "LENIENT" not in steps:
+            options.append("--strict")
+        self.jobs = [Job(f"{name}{number}-", [*options, f"{way}={url}"]) for name, way in WAYS.items()]
+        for job in self.jobs:
+            job.wait()
+        if "FOLLOW" in steps:
+            subprocess.Popen(["etcdctl", "elect", f"row{number}", "me"], stdout=subprocess.DEVNULL)
+            self.says("the command leads")
+
+    def let_jobs(self, step):
+        for job in self.jobs:
+            job.begin(step.removeprefix("&"))
+        if step.startswith("&"):
+            # If the request isn't on its way by then, it fails in another way, with the same exit code.
+            time.sleep(0.3)
+            return
+        for job in self.jobs:
+            job.wait()
+
+    def start_store(self):
+        if not self.store.is_running():
+            self.store = servers.start_store(PROTOCOL)
+
+    def kill_store(self):
+        self.store.kill()
+
+    def freeze_store(self):
+        self.store.signal(signal.SIGSTOP)
+
+    def start_gate(self):
+        """The new gate has no marks, so it waits for nothing."""
+        self.kill_gate()
+        shutil.rmtree("marks", ignore_errors=True)
+        self.serve(self.listener)
+
+    def serve(self, listener):
+        config = {"version": 1, "store": {"kind": "file", "path": "marks"}, "listeners": [listener]}
+        Path("gate.yaml").write_text(json.dumps(config))
+        self.gate = Server(f"{FENCEGATE} serve -c gate.yaml", lambda: socket.create_connection(("127.0.0.1", GATE_PORT)))
+
+    def kill_gate(self):
+        if self.gate:
+            self.gate.kill()
+
+    def freeze_gate(self):
+        self.gate.signal(signal.SIGSTOP)
+
+    def crash(self, drain_timeout):
+        """The gate has crashed after an older holder's write."""
+        self.start_gate()
+        self.other_holder(1, self.kill_gate)
+        self.serve(self.listener | {"rules": [rule | {"drain_timeout": drain_timeout} for rule in self.listener["rules"]]})
+
+    def other_holder(self, token, meanwhile=lambda: None):
+        other = start_other(token)
+        other.wait()
+        meanwhile()
+        other.end()
+
+    def older_write(self):
+        self.freeze_store()
+        start_other(1)
+        until(lambda: subprocess.check_output(["ss", "-Ht", f"sport = {STORE_PORT}"]).count(b"ESTAB"), "the older write")
+
+    def overload(self):
+        self.listener["limits"] = {"max_waiting": 1}
+        self.crash("99s")
+        other = start_other(7)
+        until(lambda: "waiting" in other.log.read_text(), "the other job's wait")
+
+    def logins(self):
+        self.listener["clients"] = [servers.client(PROTOCOL, name) for name in ("job", "reader")]
+        self.start_gate()
+
+    def impatient(self):
+        self.listener["upstream"]["response_timeout"] = "2s"
+        self.start_gate()
+
+    def says(self, words):
+        until(lambda: all(words in job.log.read_text() for job in self.jobs), words)
+
+    def stays_silent(self):
+        time.sleep(4)
+        self.store.signal(signal.SIGCONT)
+        assert [job.log.read_text() for job in self.jobs] == ["", ""]
+
+
+def start_other(token):
+    url = servers.URLS[PROTOCOL].format(f"127.0.0.1:{GATE_PORT}")
+    other = Job(f"other{token}", [f"--lock=exec:echo {token}", "--ttl=10m", f"--via=STORE={url}"])
+    other.begin("connect")
+    other.begin("write a/other")
+    return other
+
+
+def faults(scene, number, row):
+    name, _, code, steps = row
+    for job in scene.play(number, steps.split("; ")):
+        store = CLIENTS[PROTOCOL](STORE_PORT)
+        lacks = [key for key in re.findall(r"\w[/:]#\d", steps) if not store.read(key.replace("#", job.name))]
+        if job.process.returncode != code or (row in rows.COMPARED and bool(lacks) != bool(code)):
+            yield f"{PROTOCOL}, {job.name} {name}: exit code {job.process.returncode}, the store lacks {lacks}\n{job.log.read_text()}"
+
+
+def main():
+    sandbox.furnish()
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    os.chdir(DATA)
+    servers.install(PROTOCOL)
+    scene = Scene()
+    chosen = [row for row in rows.COMPARED + rows.OTHERS if PROTOCOL in row[1] and os.environ["SCENARIO"] in row[0]]
+    found = [fault for number, row in enumerate(chosen) for fault in faults(scene, number, row)]
+    print(*found, f"{len(chosen)} rows, {len(found)} faults", sep="\n")
+    return bool(found)
+
+
+if __name__ == "__main__":
+    if os.getpid() == 1:
+        sys.exit(main())
+    kept = {name: os.environ.get(name, "") for name in ("PYTHONPATH", "SCENARIO")}
+    os.environ.clear()
+    os.environ.update(kept, PATH=":".join([*map(str, Path("/usr/lib/postgresql").glob("*/bin")), "/usr/bin:/usr/sbin"]))
+    if why := sandbox.obstacle([]):
+        print(why)
+        sys.exit(77)
+    # Debian's Python has the drivers.
+    sys.exit(sandbox.run(["/usr/bin/python3", "-B", *sys.argv]))
