@@ -7,6 +7,7 @@
 
 mod caught;
 mod evidence;
+mod failure;
 mod handshake;
 mod http;
 mod lib_pq;
@@ -25,6 +26,7 @@ mod relay;
 mod request;
 mod sql;
 mod tcp;
+mod tcp_greeting;
 mod tcp_node;
 mod tcp_turns;
 mod waits;
@@ -44,7 +46,8 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 pub(super) use self::caught::CaughtPorts;
-use self::evidence::{Evidence, Failure, Tally};
+use self::evidence::{Evidence, Tally};
+use self::failure::Failure;
 use self::nodes::NodePorts;
 use self::opening::Link;
 use self::peer::{Denied, Guard};
@@ -53,7 +56,7 @@ pub(crate) use self::question::{NoReport, OwnPort, Question};
 use self::refusals::Refusals;
 pub(super) use self::refusals::printable;
 use self::request::Request;
-pub(super) use self::tcp_node::claim as claim_over_tcp;
+pub(super) use self::tcp_greeting::claim as claim_over_tcp;
 use super::arguments::ArgumentError;
 use super::presented::VARIABLES;
 use super::say::say;
@@ -396,7 +399,7 @@ impl Port {
         let what = match self.gate.protocol {
             Protocol::Http => http::unread_write(&mut client).await,
             Protocol::Redis => redis::unread_write(&mut client).await,
-            Protocol::Tcp => Some(tcp::session(self)),
+            Protocol::Tcp => Some(tcp_turns::session_name(self)),
             // These clients wait for the end of their login before they write.
             Protocol::Postgres | Protocol::Mysql => None,
         };

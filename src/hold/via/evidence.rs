@@ -11,7 +11,7 @@ mod tally;
 use std::collections::{HashMap, HashSet};
 use std::time::Instant;
 
-pub(super) use self::tally::{Failure, Outcome, Tally};
+pub(super) use self::tally::{Outcome, Tally};
 use super::refusals::printable;
 use super::request::{Fingerprint, Target};
 use super::{Port, Ports};

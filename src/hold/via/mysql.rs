@@ -12,7 +12,8 @@ use tokio::time::timeout;
 
 use self::commands::{Answers, Kind};
 use self::results::Ending;
-use super::evidence::{Failure, Outcome};
+use super::evidence::Outcome;
+use super::failure::Failure;
 use super::login::changes;
 use super::one_way::{Broken, OneWay};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};

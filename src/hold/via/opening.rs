@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::evidence::Failure;
+use super::failure::Failure;
 use super::{Port, Purpose};
 use crate::base::{Buf, Reason};
 use crate::hold::say::say;

@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::evidence::{Failure, Outcome};
+use super::evidence::Outcome;
+use super::failure::Failure;
 use super::one_way::{Broken, OneWay};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
 use super::refusals::statement;

@@ -5,7 +5,8 @@ use std::io;
 use std::sync::Arc;
 
 use super::protection::NO_GATE;
-use super::{Ports, tcp_node};
+use super::request::Target;
+use super::{Ports, tcp_greeting};
 use crate::clients::{ClientError, connect, http, in_time, mysql, postgres, redis, variable};
 use crate::endpoint::{Endpoint, Protocol};
 use crate::hold::DEFAULT_HEADER;
@@ -78,6 +79,15 @@ impl OwnPort {
     }
 }
 
+impl Target {
+    pub(super) fn question(&self) -> Question<'_> {
+        Question {
+            host: self.host.as_deref(),
+            ..Question::about(&self.name)
+        }
+    }
+}
+
 impl<'q> Question<'q> {
     pub(crate) fn about(name: &'q str) -> Self {
         Question {
@@ -108,7 +118,7 @@ impl<'q> Question<'q> {
                 Protocol::Redis => self.over_redis(gate, logins).await,
                 Protocol::Postgres => self.over_postgres(gate).await,
                 Protocol::Mysql => self.over_mysql(gate).await,
-                Protocol::Tcp => Ok(Report::read(&tcp_node::question(gate).await?)),
+                Protocol::Tcp => Ok(Report::read(&tcp_greeting::question(gate).await?)),
             }
         };
         match in_time(Box::pin(asking)).await {

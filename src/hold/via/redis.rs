@@ -8,10 +8,12 @@ mod cluster;
 mod commands;
 mod effect;
 mod replies;
+mod words;
 
 use self::commands::{Commands, Note, describe};
 use self::replies::Reader;
-use super::evidence::{Failure, Tally};
+use super::evidence::Tally;
+use super::failure::Failure;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::{Link, NotOpened, connect};
 use super::relay::{Dialect, Session, relay};

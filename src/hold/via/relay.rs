@@ -12,7 +12,8 @@ use futures_util::future::FusedFuture;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Port;
-use super::evidence::{Failure, Tally};
+use super::evidence::Tally;
+use super::failure::Failure;
 use super::one_way::{Broken, Health, OneWay};
 use super::opening::{Link, close};
 use super::request::Request;

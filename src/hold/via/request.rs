@@ -3,8 +3,6 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Instant;
 
-use super::Question;
-
 pub(super) struct Request<N> {
     /// For messages, as `PUT /a/b`. It has nothing secret.
     pub(super) what: String,
@@ -107,13 +105,6 @@ impl Target {
         Target {
             name: String::from_utf8_lossy(&name[..name.len().min(1024)]).into_owned(),
             host: None,
-        }
-    }
-
-    pub(super) fn question(&self) -> Question<'_> {
-        Question {
-            host: self.host.as_deref(),
-            ..Question::about(&self.name)
         }
     }
 }

@@ -8,8 +8,8 @@ use super::one_way::{Broken, OneWay};
 use super::opening::{Link, NotOpened, connect};
 use super::relay::{Dialect, Session, relay};
 use super::request::{Effect, Request, Target};
-use super::tcp_node::question;
-use super::tcp_turns::Turns;
+use super::tcp_greeting::question;
+use super::tcp_turns::{Turns, session_name};
 use crate::hold::SILENT_MAX;
 use crate::hold::presented::Presented;
 use crate::report::Report;
@@ -23,7 +23,7 @@ struct Tcp<'p> {
 pub(super) async fn serve(client: Link, port: &Port) {
     let session = Session::new(port);
     session.become_opaque();
-    let whole = Request::new(self::session(port), true, ());
+    let whole = Request::new(session_name(port), true, ());
     session.expect(Some(whole.with(Effect::None, Some(Target::default()))));
     let opened = async { Ok::<_, NotOpened>((port.term.settle().await?, connect(port).await?)) };
     match opened.await {
@@ -39,7 +39,7 @@ pub(super) async fn serve(client: Link, port: &Port) {
             if let Some(failure) = why.failure(port) {
                 session
                     .tally()
-                    .failed(&Request::prelude(&self::session(port)), &failure);
+                    .failed(&Request::prelude(&session_name(port)), &failure);
             }
             client.refuse(why, port, |_, _| Vec::new()).await;
         }
@@ -50,13 +50,11 @@ async fn ask(port: &Port) {
     if port.protection.is_unknown()
         && let Ok(Ok(answer)) = timeout(SILENT_MAX, question(&port.gate)).await
     {
-        port.note_fencing(&session(port), Report::read(&answer).map(|report| report.fencing));
+        port.note_fencing(
+            &session_name(port),
+            Report::read(&answer).map(|report| report.fencing),
+        );
     }
-}
-
-/// The name of a session in messages.
-pub(super) fn session(port: &Port) -> String {
-    format!("the session for {}", port.gate.resource())
 }
 
 impl Dialect for Tcp<'_> {

@@ -9,11 +9,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
 
-use super::evidence::{Failure, Outcome, Tally};
+use super::evidence::{Outcome, Tally};
+use super::failure::Failure;
 use super::one_way::{Broken, OneWay};
 use super::relay::{End, Session};
 use super::request::{Effect, Fingerprint, Request};
-use super::{Caught, Port, Purpose, tcp, tcp_node};
+use super::{Caught, Port, Purpose, tcp_greeting};
 use crate::wire::destination::{Answer, Destination};
 
 /// Which side of a session has sent last.
@@ -58,7 +59,7 @@ impl Turns {
         let has_answer = self.has_answer.load(Relaxed);
         let Some(write) = self.take_unanswered(port) else {
             if end.is_broken && !end.is_by_client && !has_answer && !port.is_caught() {
-                tally.failed(&Request::prelude(&tcp::session(port)), &Failure::broken());
+                tally.failed(&Request::prelude(&session_name(port)), &Failure::broken());
             }
             return;
         };
@@ -80,9 +81,14 @@ impl Turns {
         Some(Request {
             sent_at,
             effect: Effect::Write(Fingerprint::of(())),
-            ..Request::new(tcp::session(port), true, ())
+            ..Request::new(session_name(port), true, ())
         })
     }
+}
+
+/// The name of a session in messages.
+pub(super) fn session_name(port: &Port) -> String {
+    format!("the session for {}", port.gate.resource())
 }
 
 /// A store that dies ends its connections as one that has read a goodbye does. An empty session shows the difference.
@@ -100,7 +106,7 @@ async fn is_alive(port: &Port) -> bool {
         },
     };
     sleep(DYING).await;
-    match timeout(PROBE_MAX, tcp_node::open(port, port.term.presented(), node)).await {
+    match timeout(PROBE_MAX, tcp_greeting::open(port, port.term.presented(), node)).await {
         Ok(Ok((_, Answer::Refused(_))) | Err(_)) | Err(_) => false,
         Ok(Ok(_)) => true,
     }

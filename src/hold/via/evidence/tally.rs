@@ -4,9 +4,9 @@ use std::time::Instant;
 
 use super::{KEPT_MAX, Missing, Repetition, Write};
 use crate::hold::via::Port;
-use crate::hold::via::refusals::printable;
+use crate::hold::via::failure::Failure;
 use crate::hold::via::request::{Effect, Fingerprint, Request, Target};
-use crate::report::{Refusal, RefusalKind};
+use crate::report::RefusalKind;
 
 pub(in crate::hold::via) struct Tally<'p> {
     port: &'p Port,
@@ -32,13 +32,6 @@ pub(in crate::hold::via) enum Outcome {
     Declined,
     /// The same, but the store may not have looked at the request. So this repeats no write.
     Unavailable,
-}
-
-/// Why the store has not answered a request.
-#[derive(Clone)]
-pub(in crate::hold::via) struct Failure {
-    kind: RefusalKind,
-    why: String,
 }
 
 impl<'p> Tally<'p> {
@@ -188,32 +181,5 @@ impl Drop for Tally<'_> {
         if let (Some(evidence), Some(missing)) = (&self.port.evidence, self.failed_prelude.take()) {
             evidence.lock().note_missing(missing);
         }
-    }
-}
-
-impl Failure {
-    pub(in crate::hold::via) fn new(kind: RefusalKind, why: &str) -> Failure {
-        Failure {
-            kind,
-            why: printable(why),
-        }
-    }
-
-    pub(in crate::hold::via) fn of(refusal: &Refusal) -> Failure {
-        Failure::new(refusal.kind(), &refusal.to_string())
-    }
-
-    pub(in crate::hold::via) fn broken() -> Failure {
-        Failure::new(
-            RefusalKind::InDoubt,
-            "its connection has ended too early; check that the gate and the store run",
-        )
-    }
-
-    pub(in crate::hold::via) fn login() -> Failure {
-        Failure::new(
-            RefusalKind::Final,
-            "the login was missing or wrong; correct the job's login, or the listener's clients",
-        )
     }
 }

@@ -4,7 +4,8 @@ use parking_lot::Mutex;
 
 use super::results::{Ending, Position};
 use super::{LOGIN, refusal};
-use crate::hold::via::evidence::{Failure, Outcome};
+use crate::hold::via::evidence::Outcome;
+use crate::hold::via::failure::Failure;
 use crate::hold::via::refusals::statement;
 use crate::hold::via::relay::Session;
 use crate::hold::via::request::{Effect, Request};

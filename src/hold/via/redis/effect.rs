@@ -1,6 +1,6 @@
 //! What a command of Redis means for `--strict`.
 
-use super::commands::{key_of, upper};
+use super::words::{key_of, upper};
 use crate::hold::via::request::{Effect, Fingerprint, Target};
 
 /// The effect of a command and its first key. `may_write` is false for the commands that are known to change no key.

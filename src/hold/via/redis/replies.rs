@@ -3,7 +3,8 @@
 
 use super::cluster::Addresses;
 use super::commands::{Kind, Note, SUBSCRIPTIONS};
-use crate::hold::via::evidence::{Failure, Outcome};
+use crate::hold::via::evidence::Outcome;
+use crate::hold::via::failure::Failure;
 use crate::hold::via::relay::Session;
 use crate::hold::via::request::Request;
 use crate::report::Refusal;
