@@ -24,11 +24,11 @@
 //!  8 marks/keeper/             the async shell around the fences. Nothing else changes a fence or writes a mark
 //!  7 marks/ledger/             where marks are durable: in a file, in etcd or in memory
 //!  6 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
-//!    setup/                    what `init`, `verify` and `bypass` do with each kind of store
+//!    setup/                    the steps of `init`, `verify` and `bypass`; one trait, with a folder for each store
 //!  5 hold/                     runs a job under a lock, and adds the lock's number to its writes
 //!  4 locks/                    lock services: take a lock, keep it, give it back, and read its number
 //!    decide/                   decisions without input or output
-//!  3 clients/                  our own connections to HTTP, Redis, etcd, PostgreSQL and MySQL
+//!  3 clients/                  our own connections to HTTP, Redis, etcd, PostgreSQL and MySQL, and their one error
 //!  2 endpoint/                 a URL's hosts, login, TLS and place. It is parsed once
 //!    report.rs                 what a gate tells `hold` and `verify` about a write
 //!    decide/proof/             old sessions at a store, and which raises wait for them

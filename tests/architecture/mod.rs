@@ -2,6 +2,7 @@
 //! `src/lib.rs`, pure modules stay pure, and files stay short. The last tests give each check a mistake that
 //! it must find.
 
+mod client_side;
 mod cycles;
 mod paths;
 
