@@ -40,7 +40,7 @@ pub(super) struct Arguments {
 
 pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
     let options = arguments.hold.with_command(vec!["fencegate-verify".into()]);
-    let trial = Trial::new(&options).map_err(Failed::wrong)?;
+    let trial = Trial::new(&options).map_err(|stop| Failed::wrong(stop.to_string()))?;
     let runtime = super::runtime()?;
     let places = runtime.block_on(find(&trial, &arguments.store, &arguments.prefix));
     let places = places.map_err(|error| Failed::wrong(error.to_string()))?;
@@ -67,7 +67,7 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
         eprintln!("{}", plain(&why));
     }
     Ok(ExitCode::from(match stopped {
-        Some(Stopped::Lock(interruption)) => interruption.exit_code,
+        Some(Stopped::Lock(stop)) => stop.exit_code,
         Some(Stopped::Unconfirmed | Stopped::LargeStep { .. }) => super::WRONG,
         None => u8::from(!is_success),
     }))

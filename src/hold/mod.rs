@@ -47,7 +47,7 @@ use self::running::run_under_locks;
 use self::say::say;
 use self::signals::{Signals, exit_code_of};
 use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
-pub(crate) use self::trial::{Interruption, Token, Trial};
+pub(crate) use self::trial::{Token, Trial};
 pub(crate) use self::upstream::leads_to;
 use self::via::Via;
 pub(crate) use self::via::{NoReport, OwnPort, Question};
@@ -85,9 +85,10 @@ pub(crate) struct Options {
 }
 
 /// Why the command was not run, or not to its end.
-#[derive(Debug)]
-struct Stop {
-    exit_code: u8,
+#[derive(Debug, thiserror::Error)]
+#[error("{}", say::hidden(message.clone()))]
+pub(crate) struct Stop {
+    pub(crate) exit_code: u8,
     message: String,
     /// The gate may not have got all writes yet. So the lock is not released, and ends with its ttl.
     keeps_lock: bool,

@@ -30,37 +30,17 @@ pub(crate) struct Token {
     header: String,
 }
 
-/// Why the work under the lock has not begun, or not ended.
-#[derive(Debug, thiserror::Error)]
-#[error("{message}")]
-pub(crate) struct Interruption {
-    /// The one that `hold` would have.
-    pub(crate) exit_code: u8,
-    message: String,
-}
-
 impl Trial<'_> {
-    pub(crate) fn new(options: &Options) -> Result<Trial<'_>, String> {
+    pub(crate) fn new(options: &Options) -> Result<Trial<'_>, Stop> {
         say::begin(&options.locks);
-        let plan = Plan::new(options).map_err(|stop| stop.message)?;
-        let (lock_names, has_tokens) = match &options.identity {
-            Some(pattern) => (
-                choice::follow(options, pattern)
-                    .map_err(|error| say::hidden(error.to_string()))?
-                    .0
-                    .name
-                    .into_iter()
-                    .collect(),
-                false,
-            ),
+        let plan = Plan::new(options)?;
+        let mut has_tokens = false;
+        let lock_names = match &options.identity {
+            Some(pattern) => Vec::from_iter(choice::follow(options, pattern)?.0.name),
             None => {
-                let (locks, _told_later) =
-                    choice::open(options).map_err(|error| say::hidden(error.to_string()))?;
-                let has_tokens = options.parties.is_none() && !locks.iter().any(|lock| lock.is_command());
-                (
-                    locks.into_iter().filter_map(|lock| lock.name).collect(),
-                    has_tokens,
-                )
+                let (locks, _told_later) = choice::open(options)?;
+                has_tokens = options.parties.is_none() && !locks.iter().any(|lock| lock.is_command());
+                locks.into_iter().filter_map(|lock| lock.name).collect()
             }
         };
         Ok(Trial {
@@ -90,7 +70,7 @@ impl Trial<'_> {
     pub(crate) async fn with_two_tokens(
         &self,
         work: impl AsyncFnOnce([Token; 2], LocalBoxFuture<'_, ()>),
-    ) -> Result<(), Interruption> {
+    ) -> Result<(), Stop> {
         let options = self.plan.options;
         let token = |held: &[Held]| Token {
             term: Arc::new(Term::of(Presented::new(held, options), &options.command[0])),
@@ -114,10 +94,7 @@ impl Trial<'_> {
         };
         let ended = taking.await;
         say::finish();
-        ended.map_err(|stop| Interruption {
-            exit_code: stop.exit_code,
-            message: say::hidden(stop.message),
-        })
+        ended
     }
 }
 

@@ -17,7 +17,7 @@ use self::writes::Writes;
 use super::outcome::Outcome;
 use super::place::Place;
 use super::stores;
-use crate::hold::{Interruption, Token, Trial};
+use crate::hold::{Stop, Token, Trial};
 use crate::report::Resource;
 
 /// One run over all places.
@@ -39,7 +39,7 @@ pub(crate) enum Stopped {
     )]
     LargeStep { token: u128, resource: String },
     #[error(transparent)]
-    Lock(#[from] Interruption),
+    Lock(#[from] Stop),
 }
 
 /// How a raise could shut out true holders.
