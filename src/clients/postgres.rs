@@ -83,7 +83,8 @@ pub(crate) fn tls_config(tls: &Tls) -> Result<Arc<ClientConfig>, UnfitOption> {
 
 /// Logs in on a stream whose TLS has begun already, if it has any.
 pub(crate) async fn log_in(config: &Config, stream: Stream) -> Result<Connection, Error> {
-    let (mut config, has_tls) = (config.clone(), stream.secured().is_some());
+    let mut config = config.clone();
+    let has_tls = stream.secured().is_some();
     // So the library asks the server nothing about TLS, and takes the channel's binding from the stream.
     config.ssl_mode(SslMode::Require);
     config.ssl_negotiation(SslNegotiation::Direct);

@@ -27,7 +27,8 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
         signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
     }
     let term = Arc::new(Term::awaited(&options.command[0]));
-    let (mut ports, mut job) = (open_ports(plan, &term)?, None);
+    let mut ports = open_ports(plan, &term)?;
+    let mut job = None;
     let grace = options.grace.unwrap_or(GRACE);
     let why = tokio::select! {
         biased;
@@ -84,7 +85,8 @@ async fn begin(election: &mut dyn Election, wait: Option<Duration>) -> Result<()
 /// Answers the ports' questions, and begins the term. Returns why the command can have no number any more.
 async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String {
     let Followed { election, name } = followed;
-    let (mut last_leader, mut is_silent) = (None, false);
+    let mut last_leader = None;
+    let mut is_silent = false;
     loop {
         let question = term.next_question();
         let candidacy = match election.ask().await {

@@ -226,7 +226,8 @@ async fn attempt<'l>(
     waits_since: Instant,
     signals: &mut Signals,
 ) -> Result<(Renewals<'l>, Vec<Held>), Attempt> {
-    let (mut renewals, mut held) = (Renewals::default(), Vec::new());
+    let mut renewals = Renewals::default();
+    let mut held = Vec::new();
     for (at, chosen) in locks.iter_mut().enumerate() {
         let taken = tokio::select! {
             biased;

@@ -35,7 +35,9 @@ pub(super) fn descendants_without_inner_jobs() -> Vec<Process> {
 
 /// Only the children of processes that pass `is_open` are listed.
 fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<Process> {
-    let (mut ids, mut seen, mut at) = (Vec::new(), HashSet::new(), 0);
+    let mut ids = Vec::new();
+    let mut seen = HashSet::new();
+    let mut at = 0;
     // A process whose parent ends during the first round has moved below this one.
     for _ in 0..2 {
         ids.extend(

@@ -175,7 +175,8 @@ mod tests {
     async fn a_request_waits_for_a_question_that_was_sent_after_it() {
         let term = Term::awaited("job".as_ref());
         let earlier = term.next_question();
-        let (mut one, mut other) = (pin!(term.settle()), pin!(term.settle()));
+        let mut one = pin!(term.settle());
+        let mut other = pin!(term.settle());
         assert!(one.as_mut().now_or_never().is_none() && other.as_mut().now_or_never().is_none());
         term.not_yet(earlier);
         assert!(one.as_mut().now_or_never().is_none());

@@ -335,7 +335,8 @@ async fn left_by_daemon(peer: SocketAddr, port: u16, mut finishing: watch::Recei
 impl Port {
     /// Starts the task of a connection.
     fn spawn(self: &Arc<Port>, peer: SocketAddr, serving: impl Future<Output = ()> + Send + 'static) {
-        let (port, mut connections) = (Arc::clone(self), self.nodes.connections.lock());
+        let port = Arc::clone(self);
+        let mut connections = self.nodes.connections.lock();
         let serving = Box::pin(serving);
         connections.spawn(async move {
             tokio::select! {

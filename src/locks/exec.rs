@@ -83,7 +83,8 @@ pub(super) async fn output_of(mut command: Command, bytes_max: u64) -> io::Resul
     let mut child = command.spawn()?;
     let mut asked = Asked::note(child.id());
     let stdout = child.stdout.take().expect("the output is piped");
-    let (mut text, mut output) = (Vec::new(), stdout.take(bytes_max));
+    let mut text = Vec::new();
+    let mut output = stdout.take(bytes_max);
     let mut reading = pin!(output.read_to_end(&mut text));
     let status = tokio::select! {
         _read = &mut reading => child.wait().await,
@@ -138,7 +139,8 @@ impl Leadership {
         command
             .args(["-c", &self.command])
             .envs(lock.or(self.name.as_deref()).map(|lock| ("FENCEGATE_LOCK", lock)));
-        let (patience, asking) = (self.ttl_max / 3, output_of(command, OUTPUT_BYTES_MAX));
+        let patience = self.ttl_max / 3;
+        let asking = output_of(command, OUTPUT_BYTES_MAX);
         let (status, text) = timeout(patience, asking)
             .await
             .map_err(|_late| {

@@ -16,7 +16,8 @@ pub(super) struct Account {
 
 impl Account {
     pub(super) fn own() -> Option<Account> {
-        let (mut room, mut found) = (vec![0; 16 * 1024], std::ptr::null_mut());
+        let mut room = vec![0; 16 * 1024];
+        let mut found = std::ptr::null_mut();
         let mut entry = std::mem::MaybeUninit::<libc::passwd>::uninit();
         // SAFETY: the call writes only to these three. If it sets `found`, that points to `entry`, whose texts
         // end with a zero and lie in `room`.
@@ -30,7 +31,8 @@ impl Account {
             );
             let entry = found.as_ref()?;
             let text = |text| CStr::from_ptr(text).to_string_lossy().into_owned();
-            let (name, home) = (text(entry.pw_name), text(entry.pw_dir));
+            let name = text(entry.pw_name);
+            let home = text(entry.pw_dir);
             Some(Account { name, home })
         }
     }

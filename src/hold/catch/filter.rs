@@ -31,7 +31,8 @@ pub(super) fn is_native(call: &seccomp_data) -> bool {
 /// With `makes_sockets`, it also reports the calls that [`super::sockets`] needs then.
 pub(super) fn program(makes_sockets: bool) -> io::Result<Program> {
     let (own, foreign) = ARCHITECTURE.ok_or_else(|| io::Error::other("it needs x86-64 or arm64"))?;
-    let (allow, report) = (give(libc::SECCOMP_RET_ALLOW), give(libc::SECCOMP_RET_USER_NOTIF));
+    let allow = give(libc::SECCOMP_RET_ALLOW);
+    let report = give(libc::SECCOMP_RET_USER_NOTIF);
     let fail = |code: i32| give(libc::SECCOMP_RET_ERRNO | code.cast_unsigned());
     let on = |call: c_long, then: &[sock_filter]| when(BPF_JEQ, call as u32, then);
     let argument = |at: usize| load(offset_of!(seccomp_data, args) + 8 * at);
@@ -145,6 +146,7 @@ fn when(test: u32, value: u32, then: &[sock_filter]) -> Program {
 }
 
 fn instruction(code: u32, k: u32, jf: u8) -> Program {
-    let (code, jt) = (code as u16, 0);
+    let code = code as u16;
+    let jt = 0;
     vec![sock_filter { code, jt, jf, k }]
 }

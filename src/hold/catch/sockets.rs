@@ -86,7 +86,8 @@ impl Sockets {
             return Ok(Reply::Continue);
         }
         let socket = Socket::new(family.into(), kind.into(), Some(protocol.into()))?;
-        let (inode, process) = (rustix::fs::fstat(&socket)?.st_ino, process_of(call.thread())?);
+        let inode = rustix::fs::fstat(&socket)?.st_ino;
+        let process = process_of(call.thread())?;
         let number = call.add_descriptor(socket.as_fd(), kind & libc::SOCK_CLOEXEC != 0)?;
         self.made.insert(
             inode,

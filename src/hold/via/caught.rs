@@ -49,7 +49,8 @@ impl CaughtPorts {
             let _fails_if_bound = socket.set_only_v6(false);
             ip = Ipv4Addr::LOCALHOST.to_ipv6_mapped().into();
         }
-        let (ttl, waits_for_node) = (socket.ttl_v4()?, port.gate.protocol == Protocol::Tcp);
+        let ttl = socket.ttl_v4()?;
+        let waits_for_node = port.gate.protocol == Protocol::Tcp;
         if waits_for_node {
             socket.set_ttl_v4(IGNORED_TTL)?;
         }
@@ -66,7 +67,8 @@ impl CaughtPorts {
         own.insert(peer, (rustix::fs::fstat(socket)?.st_ino, Arc::downgrade(socket)));
         drop(own);
         if waits_for_node {
-            let (socket, _inside) = (Some(Arc::clone(socket)), self.runtime.enter());
+            let socket = Some(Arc::clone(socket));
+            let _inside = self.runtime.enter();
             let handshake = Handshake { socket, peer, ttl };
             let serving = tcp_node::serve_if_reached(handshake, Arc::clone(&port), caught);
             port.nodes.unless_ended(|| port.spawn(peer, serving));
@@ -101,10 +103,8 @@ impl CaughtPorts {
     }
 
     fn port(&mut self, caught: Caught) -> io::Result<Arc<Port>> {
-        let (pattern, key) = (
-            &self.patterns[caught.catch],
-            (caught.catch, caught.destination.address),
-        );
+        let pattern = &self.patterns[caught.catch];
+        let key = (caught.catch, caught.destination.address);
         // Another process may have got the number of a port that was closed.
         if pattern.nodes.have_ended() {
             return Err(io::Error::from_raw_os_error(libc::ECONNREFUSED));

@@ -31,7 +31,8 @@ pub(super) async fn offer_tls(mut client: Link, port: &Port) -> io::Result<Link>
     {
         return Ok(client);
     }
-    let (peer, number) = (client.stream.peer_address(), port.number);
+    let peer = client.stream.peer_address();
+    let number = port.number;
     let is_wanted = spawn_blocking(move || has_lib_pq(&peer::program(peer?, number)?).ok()).await?;
     let Some(config) = (is_wanted == Some(true)).then(|| CONFIG.clone()).flatten() else {
         return Ok(client);
@@ -47,7 +48,8 @@ pub(super) async fn offer_tls(mut client: Link, port: &Port) -> io::Result<Link>
 
 fn has_lib_pq(program: &File) -> io::Result<bool> {
     static KNOWN: Mutex<BTreeMap<(u64, u64, i64), bool>> = Mutex::new(BTreeMap::new());
-    let (file, mut known) = (program.metadata()?, KNOWN.lock());
+    let file = program.metadata()?;
+    let mut known = KNOWN.lock();
     let key = (file.dev(), file.ino(), file.ctime_nsec());
     if let Some(found) = known.get(&key) {
         return Ok(*found);

@@ -353,7 +353,8 @@ fn add_token(login: &mut LoginPacket, port: &Port) {
 /// This is the payload that switches to it. Later versions may lack that plugin.
 fn switch_to_key(login: &LoginPacket) -> Option<Vec<u8>> {
     let said = |name: &[u8]| login.attributes.iter().find(|(other, _)| other == name);
-    let (name, version) = (&said(b"_client_name")?.1, &said(b"_client_version")?.1);
+    let name = &said(b"_client_name")?.1;
+    let version = &said(b"_client_version")?.1;
     let has_plugin = name == b"libmysql" && matches!(version[..], [b'8' | b'9', b'.', ..]);
     has_plugin.then(|| [&[SWITCH][..], b"sha256_password\0", login.nonce(), &[0]].concat())
 }

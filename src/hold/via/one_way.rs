@@ -49,7 +49,8 @@ impl OneWay {
     pub(super) fn pair(client: Link, gate: Link) -> (OneWay, OneWay) {
         let (from_client, to_client) = split(client.into_duplex());
         let (from_gate, to_gate) = split(gate.into_duplex());
-        let (client, gate) = (Arc::default(), Arc::default());
+        let client = Arc::default();
+        let gate = Arc::default();
         let new = |from, to, sender: &Arc<Health>, receiver: &Arc<Health>, outlives_receiver| OneWay {
             received: Vec::new(),
             from,

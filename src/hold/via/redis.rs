@@ -64,7 +64,8 @@ fn note_unsent(mut bytes: &[u8], port: &Port, failure: &Failure) {
 
 /// The first write among the commands of a client that has left.
 pub(super) async fn unread_write(client: &mut Link) -> Option<String> {
-    let (mut bytes, mut requests) = (client.remains().await, Requests::default());
+    let mut bytes = client.remains().await;
+    let mut requests = Requests::default();
     while !bytes.is_empty() {
         let Ok(Read::Command(len) | Read::Nothing(len)) = requests.read(bytes) else {
             return Some("a command".into());
@@ -82,8 +83,10 @@ impl Dialect for Redis {
     type Note = Note;
 
     async fn requests(&self, client: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
-        let (mut requests, mut commands) = (Requests::default(), Commands::default());
-        let (term, mut out) = (&session.port.term, Vec::new());
+        let mut requests = Requests::default();
+        let mut commands = Commands::default();
+        let term = &session.port.term;
+        let mut out = Vec::new();
         if let Some(presented) = term.presented() {
             commands.present(presented, &mut out);
         }

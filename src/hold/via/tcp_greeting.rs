@@ -60,7 +60,8 @@ pub(in crate::hold) async fn claim(url: &Endpoint, presented: &Presented) -> io:
 
 /// The first line of the answer to a question. It is empty if the connection ends without one.
 pub(super) async fn question(url: &Endpoint) -> io::Result<String> {
-    let (mut stream, mut inbox) = (url.places[0].connect().await?, Buf::default());
+    let mut stream = url.places[0].connect().await?;
+    let mut inbox = Buf::default();
     stream
         .write_all(format!("FENCE {} - {}\n", url.resource(), Destination::QUESTION).as_bytes())
         .await?;

@@ -141,7 +141,8 @@ impl ConsulLock {
     /// A leader that was replaced may still answer a renewal, so a read through the quorum follows. If it shows
     /// the session on the key, the session ends after that, and the lock delay begins only then.
     async fn renew(&self, session: &str) -> Result<Renewal, Trouble> {
-        let (renew, read) = (format!("/v1/session/renew/{session}"), self.read_path());
+        let renew = format!("/v1/session/renew/{session}");
+        let read = self.read_path();
         let renewing = self.agents.renew(async |agent: &Agent| {
             let asked_at = boot_now();
             let renewed = agent.ask("PUT", &renew, "").await?;

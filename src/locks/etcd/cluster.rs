@@ -170,7 +170,8 @@ impl Cluster {
     /// the quorum.
     pub(super) async fn renew(&self, lease: i64, key: &str) -> Result<Renewal, Trouble> {
         let renewing = self.race(Pace::Renewal, async |client| {
-            let (asked_at, mut keys) = (boot_now(), client.kv_client());
+            let asked_at = boot_now();
+            let mut keys = client.kv_client();
             let keep_alive = async {
                 match client.lease_client().keep_alive(lease).await {
                     Err(error) if is_lease_gone(&error) => Ok(false),

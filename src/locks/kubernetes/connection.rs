@@ -88,7 +88,9 @@ impl Connection {
             }
         };
         self.namespace = Some(namespace.clone());
-        let (user, mut token, mut pair) = (&config.user, None, None);
+        let user = &config.user;
+        let mut token = None;
+        let mut pair = None;
         let file = &user.token_file;
         if !file.is_empty() {
             // For each request, because the kubelet replaces the token.
@@ -138,7 +140,9 @@ impl Connection {
 }
 
 fn client_of(config: &Config, issued: Option<(&String, &String)>) -> Result<Client, Box<dyn Error>> {
-    let (server, cluster, user) = (config.server.clone(), &config.cluster, &config.user);
+    let server = config.server.clone();
+    let cluster = &config.cluster;
+    let user = &config.user;
     if server.scheme_str() == Some("http") {
         return Ok(Client::new(server, None));
     }

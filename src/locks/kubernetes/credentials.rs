@@ -125,8 +125,10 @@ fn of_context(all: Kubeconfig, name: &str) -> Result<Config, CredentialsError> {
 fn of_pod() -> io::Result<Config> {
     let file = |name: &str| format!("/var/run/secrets/kubernetes.io/serviceaccount/{name}");
     let set = |name: &str| variable(name).ok_or_else(|| io::Error::other(format!("{name} is not set")));
-    let (host, port) = (set("KUBERNETES_SERVICE_HOST")?, set("KUBERNETES_SERVICE_PORT")?);
-    let (mut cluster, mut user) = (Cluster::default(), User::default());
+    let host = set("KUBERNETES_SERVICE_HOST")?;
+    let port = set("KUBERNETES_SERVICE_PORT")?;
+    let mut cluster = Cluster::default();
+    let mut user = User::default();
     cluster.server = match host.parse::<std::net::Ipv6Addr>() {
         Ok(_) => format!("https://[{host}]:{port}"),
         Err(_) => format!("https://{host}:{port}"),
@@ -148,10 +150,8 @@ impl Config {
                 ));
             }
         };
-        let (data, file) = (
-            &cluster.certificate_authority_data,
-            &cluster.certificate_authority,
-        );
+        let data = &cluster.certificate_authority_data;
+        let file = &cluster.certificate_authority;
         let authorities = data_or_file("certificate-authority", data, file)?;
         Ok(Config {
             server,

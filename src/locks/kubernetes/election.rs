@@ -122,10 +122,12 @@ impl LeaseElection {
     /// Sees all writes up to now without a watch. A server that has just started has none of them in its cache.
     async fn read_history(&mut self) -> Result<(), Trouble> {
         let mut now = self.api.list(Some(&self.name), None).await?;
-        let (present, seen) = (now.records.pop(), self.terms.version());
+        let present = now.records.pop();
+        let seen = self.terms.version();
         // The states that were not seen, the newest first, each with a version at which the Lease had it.
         let mut unseen = Vec::new();
-        let (mut at, mut state) = (now.version, present.clone());
+        let mut at = now.version;
+        let mut state = present.clone();
         let is_whole = loop {
             let since = state.as_ref().map_or(at, |record| record.version);
             if since <= seen {

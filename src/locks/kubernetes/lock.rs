@@ -133,7 +133,8 @@ impl LeaseLock {
             || json!({ "apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": { "name": self.name } }),
             |record| record.object,
         );
-        let (spec, now) = (&mut lease["spec"], now());
+        let spec = &mut lease["spec"];
+        let now = now();
         spec["holderIdentity"] = json!(self.identity);
         spec["leaseDurationSeconds"] = json!(self.seconds());
         spec["acquireTime"] = json!(now);
@@ -178,7 +179,8 @@ impl LeaseLock {
             return Err(Trouble::Lost("the Lease is not held".into()));
         };
         let why = loop {
-            let (mut lease, asked_at) = (tenure.record.object.clone(), boot_now());
+            let mut lease = tenure.record.object.clone();
+            let asked_at = boot_now();
             lease["metadata"]["annotations"][NUMBER_KEY] =
                 json!(format!("{} {}", tenure.number, self.identity));
             if renews {

@@ -96,7 +96,8 @@ impl Observer for LeaseObserver {
             if self.judged.len() >= JUDGED_MAX {
                 self.judged.clear();
             }
-            let (term, mut verdicts) = (self.judged.entry(lock.into()).or_insert(term), Vec::new());
+            let term = self.judged.entry(lock.into()).or_insert(term);
+            let mut verdicts = Vec::new();
             for token in tokens {
                 verdicts.push(match u64::try_from(token.0) {
                     Ok(number) => term.may_have(&self.api, number).await?,
@@ -132,7 +133,9 @@ impl LeaseObserver {
     }
 
     fn see_all(&mut self, Listing { version, records }: Listing, prefix: &str) -> News {
-        let (mut known, mut news, now) = (std::mem::take(&mut self.terms), Vec::new(), Instant::now());
+        let mut known = std::mem::take(&mut self.terms);
+        let mut news = Vec::new();
+        let now = Instant::now();
         for record in records
             .into_iter()
             .filter(|record| record.name.starts_with(prefix))
@@ -166,7 +169,8 @@ impl LeaseObserver {
         matters: &dyn Fn(&str) -> bool,
     ) -> Result<News, WatchError> {
         if following.next_refresh <= Instant::now() {
-            let (began, news) = (Instant::now(), self.refresh_one(matters).await?);
+            let began = Instant::now();
+            let news = self.refresh_one(matters).await?;
             // The events get half of the time at least.
             following.next_refresh = Instant::now() + if news.is_empty() { TICK } else { began.elapsed() };
             return Ok(news);

@@ -108,7 +108,8 @@ fn command(exec: &Exec, config: &Config) -> Command {
     let mut about =
         json!({ "apiVersion": exec.api_version, "kind": "ExecCredential", "spec": { "interactive": false } });
     if exec.provide_cluster_info {
-        let (cluster, mut extensions) = (&config.cluster, config.cluster.extensions.iter());
+        let cluster = &config.cluster;
+        let mut extensions = config.cluster.extensions.iter();
         let own = extensions.find(|named| named.name == "client.authentication.k8s.io/exec");
         let skips = cluster.insecure_skip_tls_verify;
         let authorities = config.authorities.as_ref().map(|pem| BASE64_STANDARD.encode(pem));

@@ -125,7 +125,8 @@ mod tests {
 
     #[test]
     fn the_time_counts_from_the_last_renewal_that_was_seen() {
-        let (first, renewed) = (lease("u", "x", 10, "1"), lease("u", "x", 10, "2"));
+        let first = lease("u", "x", 10, "1");
+        let renewed = lease("u", "x", 10, "2");
         let labelled = Record {
             version: 9,
             ..renewed.clone()
@@ -142,7 +143,8 @@ mod tests {
 
     #[test]
     fn the_holder_of_a_deleted_lease_gets_its_whole_time() {
-        let (held, anew) = (lease("u", "x", 10, "1"), lease("v", "", 1, "1"));
+        let held = lease("u", "x", 10, "1");
+        let anew = lease("v", "", 1, "1");
         assert_left(&[
             (0, None, 0),
             (1, Some(&held), 10),

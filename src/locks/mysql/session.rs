@@ -63,7 +63,8 @@ impl Host {
     }
 
     async fn prepare(&self, mut connection: Conn, name: &str) -> Result<Session, Error> {
-        let (began, seconds) = (Instant::now(), self.ttl.as_millis().div_ceil(1000));
+        let began = Instant::now();
+        let seconds = self.ttl.as_millis().div_ceil(1000);
         connection
             .query_drop(format!("SET SESSION wait_timeout = {seconds}, {SETTINGS}"))
             .await?;

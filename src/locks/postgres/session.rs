@@ -63,7 +63,8 @@ impl Host {
 
     /// Sends all its statements at once.
     async fn prepare(&self, link: Connection, name: &str) -> Result<Session, Error> {
-        let (began, client) = (Instant::now(), &link.client);
+        let began = Instant::now();
+        let client = &link.client;
         let unlimit = async {
             match link.version {
                 // Older servers would refuse a login with this option.
@@ -74,7 +75,8 @@ impl Host {
         let facts = async { client.query_typed_one(FACTS, &[(&name, Type::TEXT)]).await };
         let (unlimited, facts, risks) =
             tokio::join!(biased; unlimit, facts, client.query_typed_one(RISKS, &[]));
-        let (facts, risks) = (unlimited.and(facts)?, risks.ok());
+        let facts = unlimited.and(facts)?;
+        let risks = risks.ok();
         let about = About {
             identity: facts.get("identity"),
             role: self.role(&facts, risks.as_ref()),

@@ -73,7 +73,8 @@ impl Node {
             Some(link) => link,
             None => self.connect().await?,
         };
-        let (idle, commands) = (Arc::clone(&self.idle), commands.to_vec());
+        let idle = Arc::clone(&self.idle);
+        let commands = commands.to_vec();
         // The connection outlives a caller that gives up: a new one to a far server takes seconds.
         let asking = tokio::spawn(async move {
             let sent_at = boot_now();

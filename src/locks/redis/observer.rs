@@ -165,7 +165,8 @@ fn questions(locks: &[String], needs_one_slot: bool) -> Vec<Question> {
 async fn read_hashes(primary: &mut Primary, locks: &[String], all: &mut [Option<Seen>]) {
     let hashes = locks.iter().zip(all).filter_map(|(lock, seen)| {
         let seen = seen.as_mut().filter(|seen| seen.key == Key::OtherType)?;
-        let (slot, commands) = (slot(lock), vec![command(&["HGET", lock, FIELD])]);
+        let slot = slot(lock);
+        let commands = vec![command(&["HGET", lock, FIELD])];
         Some((Question { slot, commands }, seen))
     });
     let (questions, hashes): (Vec<_>, Vec<_>) = hashes.unzip();
@@ -194,7 +195,8 @@ async fn is_from_primary(primary: &mut Primary, role: Outcome) -> Result<bool, T
 
 fn seen(outcome: Outcome) -> Result<Seen, Trouble> {
     let (node, answer) = outcome?;
-    let (values, exists) = (&answer.replies[0], &answer.replies[1]);
+    let values = &answer.replies[0];
+    let exists = &answer.replies[1];
     check(&node.address, values)?;
     match exists.has_code("NOPERM") {
         true => warn(&format!("Redis at {} {NEEDS_EXISTS}", node.address)),
@@ -222,7 +224,8 @@ async fn look_at_most(redlock: &Redlock, locks: &[String]) -> Result<Vec<Option<
         Unneeded::Dropped,
         move |mut server| async move { look_at_one(&mut server, &asked).await },
     );
-    let (mut all, mut troubles) = (Vec::new(), Vec::new());
+    let mut all = Vec::new();
+    let mut troubles = Vec::new();
     while let Some(answer) = answers.next().await {
         match answer {
             Ok(seen) => all.push(seen),
@@ -256,7 +259,8 @@ fn agreed(mut seen: Vec<Seen>, majority: usize) -> Option<Seen> {
 fn is_first_with(lock: u64, last: u64, value: Option<&Vec<u8>>) -> bool {
     /// For each lock, its last number and the first value. `watch` and `confirm` share them.
     static FIRST: LazyLock<Mutex<HashMap<u64, (u64, u64)>>> = LazyLock::new(Mutex::default);
-    let (mut first, present) = (FIRST.lock(), (last, HASHER.hash_one(value)));
+    let mut first = FIRST.lock();
+    let present = (last, HASHER.hash_one(value));
     if first.len() >= REMEMBERED_MAX && !first.contains_key(&lock) {
         first.clear();
     }

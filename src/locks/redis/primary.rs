@@ -99,7 +99,8 @@ impl Primary {
         script: Script,
         locker: &Locker,
     ) -> Result<Option<(Reply, Moment)>, Trouble> {
-        let (slot, awaited) = (slot(&locker.lock), self.replicas_to_await(script));
+        let slot = slot(&locker.lock);
+        let awaited = self.replicas_to_await(script);
         let commands = self.commands(script, locker, awaited);
         let (node, Answer { replies, sent_at }) = self.ask(&[Question { slot, commands }]).await.remove(0)?;
         if self.learns_of_slots(&replies[0]) {
@@ -234,7 +235,8 @@ impl Primary {
                 return Vec::new();
             }
         };
-        let (mut again, mut must_pause) = (Vec::new(), false);
+        let mut again = Vec::new();
+        let mut must_pause = false;
         for one in group {
             let Question { slot, commands } = &questions[one.at];
             let skipped = usize::from(one.asking.is_some());
@@ -288,7 +290,8 @@ impl Primary {
 
     /// Refuses the answer of a server that can't keep this lock, and learns from one that can.
     fn accept(&mut self, node: &Arc<Node>, slot: u16, answer: Answer) -> Result<Answer, Trouble> {
-        let (facts, first) = (node.facts(), &answer.replies[0]);
+        let facts = node.facts();
+        let first = &answer.replies[0];
         let is_elsewhere = ["MOVED", "ASK"].iter().any(|code| first.has_code(code));
         let is_replica = first.has_code("READONLY") || facts.is("slave_read_only", "1");
         if self.is_voter && (is_elsewhere || is_replica) {

@@ -98,7 +98,8 @@ impl Redlock {
     /// The lock is free once most servers have deleted it.
     pub(super) async fn release(&self, locker: &Locker) -> Result<(), Trouble> {
         let mut answers = self.ask_all(Script::Release, locker);
-        let (mut done, mut troubles) = (0, Vec::new());
+        let mut done = 0;
+        let mut troubles = Vec::new();
         while let Some(answer) = answers.next().await {
             match answer {
                 Ok(_) => done += 1,

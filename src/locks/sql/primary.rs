@@ -82,7 +82,8 @@ impl<M: Member> Members<M> {
     }
 
     fn choose(&self, answers: Vec<Answer<M>>) -> Found<M::Session> {
-        let (mut found, mut said) = (Vec::new(), Vec::new());
+        let mut found = Vec::new();
+        let mut said = Vec::new();
         for (member, answer) in self.all.iter().zip(answers) {
             match answer {
                 Ok(session) => found.push((member.shown(), session)),

@@ -38,10 +38,8 @@ impl ZookeeperBarrier {
 
     async fn read(&self, client: &Client) -> Result<Seen, Error> {
         // The places are read after the round: a member without a place has then left.
-        let (round, places) = (
-            client.get_data(&self.round),
-            client.list_children(&self.contender.path),
-        );
+        let round = client.get_data(&self.round);
+        let places = client.list_children(&self.contender.path);
         let (members, stat) = round.await?;
         let places = match places.await {
             Err(Error::NoNode) => Vec::new(),

@@ -118,7 +118,9 @@ impl ZookeeperElection {
         let Some(events) = self.events.as_mut().filter(|events| events.link == link) else {
             return Ok(false);
         };
-        let (mark, mut gone, mut is_emptied) = (events.mark(), Vec::new(), false);
+        let mark = events.mark();
+        let mut gone = Vec::new();
+        let mut is_emptied = false;
         loop {
             match within(PATIENCE, async { Ok::<_, Trouble>(self.receive().await) }).await? {
                 None => return Ok(false),

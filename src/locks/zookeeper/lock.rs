@@ -44,7 +44,8 @@ impl ZookeeperLock {
     }
 
     async fn step(&mut self, session: &Session, progress: &Progress) -> Result<Step, Trouble> {
-        let (path, ttl) = (self.contender.path.clone(), self.contender.ttl);
+        let path = self.contender.path.clone();
+        let ttl = self.contender.ttl;
         let Some(node) = self.contender.enter(session).await? else {
             return Ok(Step::Behind(path, ttl));
         };

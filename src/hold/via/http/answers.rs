@@ -220,9 +220,11 @@ async fn pass_with_hrefs(
 }
 
 async fn stream_with_hrefs(answers: &mut OneWay, framing: Framing, names: &Names) -> Result<bool, Broken> {
-    let (mut body, mut text) = (BodyReader::new(framing, HEAD_BYTES_MAX), Vec::new());
+    let mut body = BodyReader::new(framing, HEAD_BYTES_MAX);
+    let mut text = Vec::new();
     loop {
-        let (mut last, mut is_cut) = (Vec::new(), false);
+        let mut last = Vec::new();
+        let mut is_cut = false;
         match body.next(&answers.received) {
             Ok(Piece::Data { skip, len }) => text.extend(answers.received.drain(..skip + len).skip(skip)),
             Ok(Piece::NeedMore { skip }) => {
@@ -242,10 +244,8 @@ async fn stream_with_hrefs(answers: &mut OneWay, framing: Framing, names: &Names
         } else {
             text.len()
         };
-        let (piece, mut out) = (
-            with_local_hrefs(text.drain(..ready).as_slice(), names),
-            Vec::new(),
-        );
+        let piece = with_local_hrefs(text.drain(..ready).as_slice(), names);
+        let mut out = Vec::new();
         match framing {
             Framing::Chunked if !piece.is_empty() => write_chunk(&mut out, &piece),
             _ => out = piece,

@@ -93,7 +93,8 @@ impl Commands {
         mut bytes: &[u8],
         out: &mut Vec<u8>,
     ) -> Option<Request<Note>> {
-        let (name, second) = (upper(words, 0), upper(words, 1));
+        let name = upper(words, 0);
+        let second = upper(words, 1);
         if (&*name, &*second, words.len(), is_whole) == ("CLIENT", "REPLY", 3, true) {
             match &*upper(words, 2) {
                 // In a transaction, each form gets the same error.

@@ -62,7 +62,8 @@ impl Habit {
 
 /// The growth of `leaseTransitions`. `None` unless both records have one holder and one `acquireTime`.
 fn count_since(earlier: &Record, later: &Record) -> Option<i64> {
-    let (old, new) = (&earlier.spec, &later.spec);
+    let old = &earlier.spec;
+    let new = &later.spec;
     (has_same_holder(earlier, later) && !old.acquire_time.is_empty() && old.acquire_time == new.acquire_time)
         .then(|| new.lease_transitions.saturating_sub(old.lease_transitions))
 }

@@ -338,7 +338,8 @@ fn without_search_path(options: &str) -> (String, Option<String>) {
         .replace("-c+", "-c ")
         .replace("+-c", " -c")
         .replace("\\ ", "\0");
-    let (mut kept, mut path) = (Vec::new(), None);
+    let mut kept = Vec::new();
+    let mut path = None;
     for word in options.split_whitespace() {
         let setting = word
             .strip_prefix("--")
