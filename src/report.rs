@@ -1,12 +1,10 @@
 //! A gate's answer to a question of `hold` or `verify`. `wire/report.rs` says how each protocol carries it.
 
-mod refusal;
-
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::refusal::{Refusal, RefusalKind};
 use crate::base::percent;
+pub(crate) use crate::wire::refusal::{Refusal, RefusalKind};
 use crate::wire::report::Fencing;
 
 /// What a gate would do with a write.

@@ -14,6 +14,7 @@ mod outline;
 pub mod postgres;
 pub mod preface;
 pub mod proxy;
+pub(crate) mod refusal;
 pub(crate) mod report;
 pub mod resp;
 pub mod sql;
