@@ -155,6 +155,8 @@ impl Handshake {
         if gate.peek(HEADER + 1).await?[HEADER] == ERR {
             let (len, _) = header(gate.peek(HEADER).await?).expect("the header has come whole");
             tally_login(&gate.peek(HEADER + len).await?[HEADER..], request, session);
+            // No session begins, so none is older than the term. A reset would hide the error.
+            self.has_token = true;
             return Ok(gate);
         }
         let greeting = Greeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;

@@ -9,7 +9,7 @@ use super::opening::{Link, NotOpened, connect};
 use super::relay::{Dialect, Session, relay};
 use super::request::{Effect, Request, Target};
 use super::tcp_greeting::question;
-use super::tcp_turns::{Turns, session_name};
+use super::tcp_turns::{Turns, Unjudged, session_name};
 use crate::hold::SILENT_MAX;
 use crate::hold::presented::Presented;
 use crate::report::Report;
@@ -32,6 +32,7 @@ pub(super) async fn serve(client: Link, port: &Port) {
                 presented,
                 turns: Turns::default(),
             };
+            let _unjudged = Unjudged(&tcp.turns, port);
             let (end, ()) = tokio::join!(relay(&tcp, session, client, gate), ask(port));
             tcp.turns.judge(end, port).await;
         }

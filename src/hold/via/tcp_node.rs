@@ -19,7 +19,7 @@ use super::refusals::Blame;
 use super::relay::{Dialect, Session, relay};
 use super::request::{Effect, Request, Target};
 use super::tcp_greeting::{claim, open};
-use super::tcp_turns::Turns;
+use super::tcp_turns::{Turns, Unjudged};
 use super::{Caught, Port, waits};
 use crate::base::Reason;
 use crate::hold::presented::Presented;
@@ -135,6 +135,7 @@ async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught
     };
     let session = Session::new(port);
     session.become_opaque();
+    let _unjudged = Unjudged(&node.turns, port);
     let end = relay(&node, session, client, gate).await;
     node.turns.judge(end, port).await;
     // A reset has no reason. A claim shows whether the gate is there, and the token still good.

@@ -25,6 +25,18 @@ pub(super) struct Turns {
     has_answer: AtomicBool,
 }
 
+/// If a session is given up before [`Turns::judge`], its unanswered bytes count as lost.
+pub(super) struct Unjudged<'u>(pub(super) &'u Turns, pub(super) &'u Port);
+
+impl Drop for Unjudged<'_> {
+    fn drop(&mut self) {
+        let Unjudged(turns, port) = self;
+        if let Some(write) = turns.take_unanswered(port) {
+            Tally::new(port).failed(&write, &Failure::broken());
+        }
+    }
+}
+
 impl Turns {
     pub(super) async fn pass_requests(&self, bytes: &mut OneWay) -> Result<(), Broken> {
         bytes.pass(bytes.received.len()).await?;

@@ -37,6 +37,8 @@ COMPARED = [
     ("the gate is down", ALL, 76, f"{FIRST}; KILL_GATE; {SECOND}"),
     ("a read repeats no write", READABLE, 76, f"KILL_GATE; {FIRST}; START_GATE; {READ}"),
     ("the gate dies in a write", ALL, 76, f"{FIRST}; FREEZE_GATE; &write a/#2; KILL_GATE"),
+    ("the gate stays frozen", "tcp", 76, f"{FIRST}; FREEZE_GATE; post a/#2"),
+    ("the cause is named", "mysql", 76, f"KILL_STORE; {FIRST}; SAYS upstream-unreachable"),
     ("the gate dies between two writes", ALL, 76, f"{FIRST}; KILL_GATE; write a/#2"),
     ("a lost write is repeated", ALL, 0, f"{FIRST}; FREEZE_GATE; &write a/#2; START_GATE; {SECOND}"),
     ("another write repeats no lost one", READABLE, 76, f"{READ}; FREEZE_GATE; &write a/#1; START_GATE; {SECOND}"),

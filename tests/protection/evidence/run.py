@@ -13,6 +13,7 @@ import socket
 import subprocess
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import rows
@@ -69,8 +70,8 @@ class Scene:
                 self.let_jobs(step)
             elif verb not in BEFORE_JOBS:
                 getattr(self, verb.lower())(*rest)
-        for job in self.jobs:
-            job.end()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(Job.end, self.jobs))
         self.start_store()
         return self.jobs
 
