@@ -75,6 +75,8 @@ def redis():
     steps = Steps.begin(f"{INIT} --jobs job2 '{url}'", "redis-cli -e -p ${REDIS_URL##*:} --user job SET a 1")
     steps.assert_open()
     assert_open(steps, url)
+    for mistyped in ["jbo@", "job:typo@"]:
+        assert "is open" in verify(steps, url.replace("job@", mistyped))[1]
     assert_unknown(steps, "rediss://store", "ssl_ca_certs")
     assert_unknown(steps, "rediss://store?ssl_cert_reqs=none", "certificate")
     assert_unknown(steps, url.replace("store", STORE.address), "certificate")
@@ -100,7 +102,7 @@ def databases():
     os.environ.update(PGPASSWORD=PASSWORD, MYSQL_PWD=PASSWORD)
     usual = {
         "postgres": "mkdir ~/.postgresql; for END in crt key; do cp ../job.$END ~/.postgresql/postgresql.$END; done",
-        "mysql": "umask 077; printf '[client]\\nssl-cert=../job.crt\\nssl-key=../job.key\\n' > ~/.my.cnf",
+        "mysql": "printf '[mysql]\\nloose-ssl-cert=../job.crt\\nssl-key=../job.key\\n' > ~/.my.cnf",
     }
     for scheme, option in [("postgres", "sslrootcert"), ("mysql", "ssl_ca")]:
         steps = Steps.begin(f"{INIT} -o {scheme}.yaml {scheme}://job@store/own", "")

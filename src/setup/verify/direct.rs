@@ -25,7 +25,15 @@ pub(super) async fn check(
     for server in &servers.each {
         let server = &with_login(server, place.url()).with_place(&place.path);
         let verdict = bypass::attempt(server, job, warnings).await;
-        let verdict = verdict.unwrap_or_else(|error| Verdict::Unknown(error.to_string()));
+        let mut verdict = verdict.unwrap_or_else(|error| Verdict::Unknown(error.to_string()));
+        // A mistyped login in `--store` is refused too. That of the gate's URL is known to work.
+        if matches!(verdict, Verdict::Closed(_))
+            && findings.is_shown(Check::LateWrite)
+            && let Some(as_job) = with_other_login(server, place.url())
+            && let Ok(open @ Verdict::Open(_)) = bypass::attempt(&as_job, job, &mut Vec::new()).await
+        {
+            verdict = open;
+        }
         let is_upstream = place.leads_to(server).await;
         findings.has_upstream |= is_upstream;
         tries.push(judge(verdict, &server.address(), is_upstream));
@@ -71,4 +79,12 @@ fn with_login(server: &Endpoint, gate: &Endpoint) -> Endpoint {
     }
     let password = of_job.password.or(own.password);
     server.with_login(&of_job.user.unwrap_or_default(), password.as_deref())
+}
+
+/// The server with the gate's login, unless it has that already.
+fn with_other_login(server: &Endpoint, gate: &Endpoint) -> Option<Endpoint> {
+    let own = server.login();
+    let of_job = gate.login();
+    let differs = own.user != of_job.user || own.password != of_job.password;
+    differs.then(|| server.with_login(&of_job.user.unwrap_or_default(), of_job.password.as_deref()))
 }

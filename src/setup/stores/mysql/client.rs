@@ -62,7 +62,7 @@ pub(super) fn with_login(options: OptsBuilder, login: &Login) -> Opts {
 
 pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoint {
     let Login { user, password, .. } = url.login();
-    let file = my_cnf(warnings);
+    let file = private(&at_home(".my.cnf", &variable), warnings).unwrap_or_default();
     let user = user.or_else(|| in_my_cnf(&file, "user")).or_else(own_user);
     let password = password
         .or_else(|| variable("MYSQL_PWD"))
@@ -70,16 +70,18 @@ pub(super) fn with_account(url: &Endpoint, warnings: &mut Vec<String>) -> Endpoi
     url.with_login(&user.unwrap_or_default(), password.as_deref())
 }
 
-/// The client certificate and its key in `~/.my.cnf`.
+/// The client certificate and its key in `~/.my.cnf`, whichever program they are for and whoever can read the file.
+/// Without them, the server would refuse the login as a closed one does.
 pub(super) fn filed_pair() -> Option<(PathBuf, PathBuf)> {
-    let file = my_cnf(&mut Vec::new());
+    let bytes = std::fs::read(at_home(".my.cnf", &variable)).ok()?;
+    let text = String::from_utf8_lossy(&bytes);
+    let without_sections = text.lines().map(str::trim).filter(|line| !line.starts_with('['));
+    let options =
+        without_sections.map(|line| line.trim_start_matches("loose").trim_start_matches(['-', '_']));
+    let file = format!("[client]\n{}", Vec::from_iter(options).join("\n"));
     let certificate = named_file(in_my_cnf(&file, "ssl-cert")?);
     let key = in_my_cnf(&file, "ssl-key").map_or(certificate.clone(), named_file);
     Some((certificate, key))
-}
-
-fn my_cnf(warnings: &mut Vec<String>) -> String {
-    private(&at_home(".my.cnf", &variable), warnings).unwrap_or_default()
 }
 
 pub(super) const PASSWORDS: &str = "MYSQL_PWD or ~/.my.cnf";
