@@ -76,7 +76,7 @@ def redis():
     steps.assert_open()
     assert_open(steps, url)
     for mistyped in ["jbo@", "job:typo@"]:
-        assert "is open" in verify(steps, url.replace("job@", mistyped))[1]
+        assert "is open" in verify(steps, url.replace("job@", mistyped), "--strict")[1]
     assert_unknown(steps, "rediss://store", "ssl_ca_certs")
     assert_unknown(steps, "rediss://store?ssl_cert_reqs=none", "certificate")
     assert_unknown(steps, url.replace("store", STORE.address), "certificate")

@@ -27,7 +27,8 @@ pub(super) async fn check(
         let verdict = bypass::attempt(server, job, warnings).await;
         let mut verdict = verdict.unwrap_or_else(|error| Verdict::Unknown(error.to_string()));
         // A mistyped login in `--store` is refused too. That of the gate's URL is known to work.
-        if matches!(verdict, Verdict::Closed(_))
+        if is_strict
+            && matches!(verdict, Verdict::Closed(_))
             && findings.is_shown(Check::LateWrite)
             && let Some(as_job) = with_other_login(server, place.url())
             && let Ok(open @ Verdict::Open(_)) = bypass::attempt(&as_job, job, &mut Vec::new()).await
