@@ -18,7 +18,9 @@ def start_postgres(database):
 
 def start_minio(*buckets):
     start(STORE, "env MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD=administrator MINIO_UPDATE=off minio server minio")
-    until(GATE, "mc alias set store http://store:9000 admin administrator && mc mb -p" + "".join(f" store/{name}" for name in buckets))
+    # Without --api, mc falls back to Signature Version 2 if MinIO begins to listen between its two probes.
+    sh(GATE, "mc alias set store http://store:9000 admin administrator --api S3v4")
+    until(GATE, "mc mb -p" + "".join(f" store/{name}" for name in buckets))
 
 
 def start_mariadb(more=""):
