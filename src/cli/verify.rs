@@ -173,7 +173,10 @@ fn last_line(conclusion: Conclusion) -> String {
         Conclusion::Fenced => {
             "verified: the gate refuses a late write. To try a write past the gate, name each store with --store".into()
         }
-Conclusion::Incomplete(check) => format!("incomplete: the gate refuses a late write, but the check {} has shown nothing about its store", check.name()),
+        Conclusion::Incomplete(check) => format!(
+            "incomplete: the gate refuses a late write, but the check {} has shown nothing about its store",
+            check.name()
+        ),
         Conclusion::Failed(count) => format!("not verified: {} failed", counted(count, "check")),
         Conclusion::Stopped => "not verified: the checks have not ended".into(),
         Conclusion::NoLateWrite => "not verified: no late write was seen to be refused".into(),

@@ -57,8 +57,10 @@ fn harmless(words: &[&[u8]], is_whole: bool) -> Option<Effect> {
         (!has("prepared")).then_some(Effect::None)
     } else if is_in("begin start set use savepoint lock prepare", first) {
         (!has("global persist password statement atomic")).then_some(Effect::Prelude)
-    } else if is_in("show describe desc fetch listen", first) || is_in("copy", first) && has("stdout") {
+    } else if is_in("show describe desc fetch listen", first) {
         Some(Effect::Read)
+    } else if is_in("copy", first) {
+        (has("stdout") && !has("stdin returning")).then_some(Effect::Read)
     } else if is_in("select values table explain declare", first) || is_in("with", first) && is_whole {
         (!words.windows(2).any(|pair| may_write(pair[0], pair[1]))).then_some(Effect::Read)
     } else {
@@ -141,6 +143,8 @@ mod tests {
             "SELECT archive(1)",
             "SELECT 1 INTO t",
             "COPY t FROM STDIN",
+            "COPY runs (stdout) FROM STDIN",
+            "COPY (DELETE FROM t RETURNING a) TO STDOUT",
             "WITH old AS (DELETE FROM t RETURNING a) SELECT 1",
             "/*!40000 DROP TABLE t */",
             "CALL p",

@@ -25,7 +25,7 @@ pub(super) struct Turns {
     has_answer: AtomicBool,
 }
 
-/// If a session is given up before [`Turns::judge`], its unanswered bytes count as lost.
+/// If a session is given up before [`Turns::judge`] has ended, its unanswered bytes count as lost.
 pub(super) struct Unjudged<'u>(pub(super) &'u Turns, pub(super) &'u Port);
 
 impl Drop for Unjudged<'_> {
@@ -69,17 +69,21 @@ impl Turns {
     pub(super) async fn judge(&self, end: End, port: &Port) {
         let mut tally = Tally::new(port);
         let has_answer = self.has_answer.load(Relaxed);
-        let Some(write) = self.take_unanswered(port) else {
+        let Some(sent_at) = self.unanswered.lock().filter(|_| port.is_strict()) else {
             if end.is_broken && !end.is_by_client && !has_answer && !port.is_caught() {
                 tally.failed(&Request::prelude(&session_name(port)), &Failure::broken());
             }
             return;
         };
         let is_lost = match (end.is_by_client, end.is_broken) {
-            (true, false) => write.sent_at.elapsed() > PROMPT && !is_alive(port).await,
+            (true, false) => sent_at.elapsed() > PROMPT && !is_alive(port).await,
             (true, true) => !has_answer || !is_alive(port).await,
             (false, false) => !is_alive(port).await,
             (false, true) => true,
+        };
+        // Only now, because the session may be given up while the store is asked.
+        let Some(write) = self.take_unanswered(port) else {
+            return;
         };
         if is_lost {
             tally.failed(&write, &Failure::broken());
