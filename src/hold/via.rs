@@ -358,7 +358,7 @@ impl Port {
         self.is_used.store(true, Ordering::Relaxed);
         let speaks_first = matches!(self.gate.protocol, Protocol::Http | Protocol::Postgres);
         if speaks_first && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
-            let failure = Failure::new(RefusalKind::Unreachable, NO_TLS);
+            let failure = Failure::new(RefusalKind::Temporary, NO_TLS);
             Tally::new(self).failed(&Request::prelude("a connection"), &failure);
             return self.warn_of_tls("a client begins with TLS");
         }

@@ -32,6 +32,8 @@ pub(super) struct Evidence {
     folders: HashSet<String>,
     /// The local ports whose node or gate has served its latest session.
     alive: HashSet<u16>,
+    /// The command lines that have found the store down, and have had no session since.
+    waiting_commands: HashSet<Fingerprint>,
 }
 
 struct Write {
@@ -50,6 +52,9 @@ struct Missing {
     since: Instant,
     /// The local port, if only a prelude has failed and the client may turn to another node.
     node: Option<u16>,
+    /// The client's command line, if only a prelude has failed and the store was down. It would have failed without the
+    /// gate too. So it was only a wait for the store if the same command gets a session later.
+    command: Option<Fingerprint>,
 }
 
 /// Which later write makes up for a missing one.
@@ -175,6 +180,11 @@ impl Evidence {
     }
 
     fn is_repeated(&self, missing: &Missing) -> bool {
+        if let Some(command) = &missing.command
+            && !self.waiting_commands.contains(command)
+        {
+            return true;
+        }
         let write = &missing.write;
         let other = match missing.repetition {
             Repetition::SameWrite => None,

@@ -46,6 +46,7 @@ struct Handshake {
 pub(super) async fn serve(mut client: Link, port: &Port) {
     let mut handshake = Handshake::default();
     let session = Session::new(port);
+    session.tally().note_client(client.stream.peer_address());
     let mut login = Request::prelude(LOGIN);
     match handshake.open(&mut client, &session, &mut login).await {
         Ok(gate) => _ = relay(&handshake, session, client, gate).await,

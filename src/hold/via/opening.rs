@@ -43,7 +43,7 @@ impl NotOpened {
             NotOpened::Unreachable(error) => port.gate.unreachable(error),
             NotOpened::Malformed(_) | NotOpened::Unsettled(_) => self.to_string(),
         };
-        Some(Failure::new(RefusalKind::Unreachable, &why))
+        Some(Failure::new(RefusalKind::Temporary, &why))
     }
 }
 

@@ -108,11 +108,21 @@ pub(super) fn is_open(peer: SocketAddr, port: u16) -> bool {
 
 /// The file of the client's program, if the client is a process of the job.
 pub(super) fn program(peer: SocketAddr, port: u16) -> Option<fs::File> {
+    let id = process_of_job(peer, port)?;
+    inspect(id, || fs::File::open(format!("/proc/{id}/exe"))).ok()
+}
+
+/// The client's command line, if the client is a process of the job.
+pub(super) fn command_line(peer: SocketAddr, port: u16) -> Option<Vec<u8>> {
+    let line = fs::read(format!("/proc/{}/cmdline", process_of_job(peer, port)?));
+    // That of a process that has just ended is empty.
+    line.ok().filter(|line| !line.is_empty())
+}
+
+fn process_of_job(peer: SocketAddr, port: u16) -> Option<i32> {
     let inode = find(peer, port).ok()??.inode;
-    let client = descendants()
-        .into_iter()
-        .rfind(|process| job_has_open(process.id, inode).unwrap_or(false))?;
-    inspect(client.id, || fs::File::open(format!("/proc/{}/exe", client.id))).ok()
+    let mut ids = descendants().into_iter().map(|process| process.id);
+    ids.rfind(|id| job_has_open(*id, inode).unwrap_or(false))
 }
 
 /// Finds the client's socket, unless the client has closed it.

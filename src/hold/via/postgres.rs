@@ -41,6 +41,7 @@ pub(super) async fn serve(client: Link, port: &Port) {
         return;
     };
     let session = Session::new(port);
+    session.tally().note_client(client.stream.peer_address());
     session.expect(Some(Request::new("the login".into(), false, None)));
     match open(&mut client, &session).await {
         Ok((gate, has_token)) => {

@@ -32,7 +32,11 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
         Ok::<_, NotOpened>(gate)
     };
     match opened.await {
-        Ok(gate) => _ = relay(&Redis, Session::new(port), client, gate).await,
+        Ok(gate) => {
+            let session = Session::new(port);
+            session.tally().note_client(client.stream.peer_address());
+            relay(&Redis, session, client, gate).await;
+        }
         Err(why) => {
             if port.is_strict()
                 && let Some(failure) = why.failure(port)

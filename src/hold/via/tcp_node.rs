@@ -112,7 +112,7 @@ fn tally_start(start: &Request<()>, opened: &io::Result<(Link, Answer)>, port: &
         Ok(_) => return Tally::new(port).answered(start, Outcome::Done),
         Err(error) => port.gate.unreachable(error),
     };
-    Tally::new(port).failed(start, &Failure::new(RefusalKind::Unreachable, &why));
+    Tally::new(port).failed(start, &Failure::new(RefusalKind::Temporary, &why));
 }
 
 fn blame(refusal: &Refusal) -> Blame {

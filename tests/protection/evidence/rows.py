@@ -12,6 +12,15 @@ FIRST = "connect; write a/#1"
 SECOND = "connect; write a/#2"
 READ = "connect; read a/0"
 IS_READY = "sh pg_isready -h 127.0.0.1 -p $PORT -U job -d postgres"
+PSQL = "sh psql -h 127.0.0.1 -p $PORT -U job postgres -c"
+MARIADB = "-h 127.0.0.1 -P $PORT -u job"
+REDIS_PY = """sh python3 -c "__import__('redis').Redis('127.0.0.1', $PORT, client_name='job')"""
+# A health check and a write. Both give up if their login fails.
+COMMANDS = {
+    "postgres": (f"{PSQL} 'SELECT 1'", f"{PSQL} \"INSERT INTO t VALUES ('a/#1')\""),
+    "mysql": (f"sh mariadb-admin {MARIADB} ping", f"sh mariadb {MARIADB} app -e \"INSERT INTO t VALUES ('a/#1')\""),
+    "redis": (f'{REDIS_PY}.ping()"', f"{REDIS_PY}.set('a:#1', 1)\""),
+}
 # These use the extended protocol.
 BIND = """sh python3 -c "__import__('psycopg').connect('host=127.0.0.1 port=$PORT user=job dbname=postgres', autocommit=True).execute("""
 BOUND_WRITE = BIND + "'INSERT INTO t VALUES (%s)', ['a/#2'], prepare=True)\""
@@ -72,10 +81,16 @@ COMPARED = [
     ("a prepared write repeats", "postgres", 0, f"KILL_GATE; {SECOND}; START_GATE; {BOUND_WRITE}"),
     ("a prepared read doesn't", "postgres", 76, f"KILL_GATE; {SECOND}; START_GATE; {BOUND_READ}"),
     ("the job waits for the gate", "postgres", 0, f"KILL_GATE; {IS_READY}; START_GATE; {READ}"),
+    ("a reader waits for the store", ALL, 0, f"KILL_STORE; connect; START_STORE; {READ}"),
     ("one of two gates is down", "postgres mysql", 0, f"TWO_GATES; {FIRST}; {READ}"),
     ("a leader", ALL, 0, f"FOLLOW; {FIRST}"),
     ("a leader's write is refused", ALL, 76, f"FOLLOW; {FIRST}; CRASH 50ms; {SECOND}"),
 ]
+for protocol, (check, write) in COMMANDS.items():
+    COMPARED += [
+        ("a health check waits for the store", protocol, 0, f"KILL_STORE; {check}; START_STORE; {check}; {READ}"),
+        ("only the check waits for the store", protocol, 76, f"KILL_STORE; {write}; {check}; START_STORE; {check}"),
+    ]
 
 # The store's contents don't decide here.
 OTHERS = [

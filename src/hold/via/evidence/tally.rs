@@ -1,11 +1,12 @@
 //! Follows the requests and the transactions of one connection. Without `--strict`, it does nothing.
 
+use std::net::SocketAddr;
 use std::time::Instant;
 
 use super::{KEPT_MAX, Missing, Repetition, Write};
-use crate::hold::via::Port;
 use crate::hold::via::failure::Failure;
 use crate::hold::via::request::{Effect, Fingerprint, Request, Target};
+use crate::hold::via::{Port, peer};
 use crate::report::RefusalKind;
 
 pub(in crate::hold::via) struct Tally<'p> {
@@ -19,6 +20,9 @@ pub(in crate::hold::via) struct Tally<'p> {
     /// It counts at the connection's end, unless the client goes on and shows what it wants.
     failed_prelude: Option<Missing>,
     last_failure: Option<Failure>,
+    client: Option<SocketAddr>,
+    /// The client's command line, while it may be one that waits for the store.
+    command: Option<Fingerprint>,
 }
 
 /// What the store says about a request.
@@ -43,6 +47,17 @@ impl<'p> Tally<'p> {
             uncommitted: Vec::new(),
             failed_prelude: None,
             last_failure: None,
+            client: None,
+            command: None,
+        }
+    }
+
+    /// Call this before the first answer, because the client may end right after it.
+    pub(in crate::hold::via) fn note_client(&mut self, client: Option<SocketAddr>) {
+        self.client = client;
+        let evidence = self.port.evidence.as_ref();
+        if evidence.is_some_and(|evidence| !evidence.lock().waiting_commands.is_empty()) {
+            self.command = self.find_command();
         }
     }
 
@@ -59,6 +74,9 @@ impl<'p> Tally<'p> {
         match (outcome, self.write_of(request)) {
             (Outcome::Done, write) => {
                 self.last_failure = None;
+                if let Some(command) = self.command.take() {
+                    evidence.waiting_commands.remove(&command);
+                }
                 for write in self.uncommitted.drain(..).chain(write) {
                     evidence.note_written(write);
                 }
@@ -105,6 +123,7 @@ impl<'p> Tally<'p> {
                 repetition,
                 since,
                 node: None,
+                command: None,
             });
         }
         self.last_failure = Some(failure.clone());
@@ -159,11 +178,15 @@ impl<'p> Tally<'p> {
     }
 
     /// Stands for the write that may have followed. After a final refusal, nothing repeats it.
-    fn missing_prelude<N>(&self, request: &Request<N>, failure: &Failure) -> Missing {
+    fn missing_prelude<N>(&mut self, request: &Request<N>, failure: &Failure) -> Missing {
         let is_final = matches!(failure.kind, RefusalKind::Token | RefusalKind::Final);
         let node = (!is_final).then_some(self.port.number);
+        let command = match failure.kind {
+            RefusalKind::Unreachable => self.note_waiting(),
+            _ => None,
+        };
         Missing {
-            write: self.described(request, Fingerprint::of(node)),
+            write: self.described(request, Fingerprint::of((node, command))),
             why: failure.why.clone(),
             repetition: match self.database {
                 _ if is_final => Repetition::SameWrite,
@@ -172,7 +195,22 @@ impl<'p> Tally<'p> {
             },
             since: request.sent_at,
             node,
+            command,
         }
+    }
+
+    /// The client has found the store down. `None` if its command line is unknown, or can't be kept.
+    fn note_waiting(&mut self) -> Option<Fingerprint> {
+        self.command = self.command.or_else(|| self.find_command());
+        let waiting = &mut self.port.evidence.as_ref()?.lock().waiting_commands;
+        let command = self.command.filter(|_| waiting.len() < KEPT_MAX)?;
+        waiting.insert(command);
+        Some(command)
+    }
+
+    /// This searches the open files of all the job's processes.
+    fn find_command(&self) -> Option<Fingerprint> {
+        peer::command_line(self.client?, self.port.number).map(Fingerprint::of)
     }
 }
 
