@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{ALL, Accident, Cluster, Fate, Role, assert_keeps_its_word};
 use crate::harness::gate::wait_until;
 use crate::harness::locks::{RedisCluster, RedisMember, Sentinels};
+use crate::harness::poll::wait_for_start;
 use crate::harness::redis::newer_server;
 
 #[test]
@@ -145,6 +146,11 @@ impl Cluster for Sentinels {
 
     fn heal(&mut self) {
         Sentinels::heal(self);
+        // For 30 s after a pause, a sentinel is in TILT mode, and takes no server for down.
+        wait_for_start("the end of TILT mode", || {
+            let mut all = self.sentinels.iter();
+            all.all(|sentinel| sentinel.ask("INFO sentinel").contains("sentinel_tilt:0"))
+        });
     }
 }
 
