@@ -28,6 +28,13 @@ impl Failure {
         )
     }
 
+    pub(super) fn timed_out() -> Failure {
+        Failure::new(
+            RefusalKind::Temporary,
+            "the client has left before the answer; check that the gate and the store run, or raise the client's timeout",
+        )
+    }
+
     pub(super) fn login() -> Failure {
         Failure::new(
             RefusalKind::Final,

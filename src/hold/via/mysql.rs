@@ -48,15 +48,20 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
     let session = Session::new(port);
     session.tally().note_client(client.stream.peer_address());
     let mut login = Request::prelude(LOGIN);
-    match handshake.open(&mut client, &session, &mut login).await {
+    // This counts as unanswered if the connection's task is ended during the login.
+    session.expect(Some(
+        Request::new(LOGIN.into(), false, Kind::Login).with(Effect::Prelude, None),
+    ));
+    let opened = handshake.open(&mut client, &session, &mut login).await;
+    session.take_first();
+    match opened {
         Ok(gate) => _ = relay(&handshake, session, client, gate).await,
         Err(why) => {
-            // A client may lose its patience while the gate lets its login wait.
-            if let Some(failure) = why
-                .failure(port)
-                .or(handshake.login.as_ref().map(|_| Failure::broken()))
-            {
-                session.tally().failed(&login, &failure);
+            match why.failure(port) {
+                Some(failure) => session.tally().failed(&login, &failure),
+                // A client may lose its patience while the gate lets its login wait.
+                None if handshake.login.is_some() => session.tally().failed(&login, &Failure::timed_out()),
+                None => session.tally().given_up(&login),
             }
             drop(session);
             client

@@ -49,6 +49,9 @@ pub(super) async fn serve(client: Link, port: &Port) {
             relay(&Postgres { has_token, status }, session, client, gate).await;
         }
         Err(why) => {
+            if matches!(why, NotOpened::ClientLeft) {
+                session.note_leaving();
+            }
             if let (Some(login), Some(failure)) = (session.take_first(), why.failure(port)) {
                 session.tally().failed(&login, &failure);
             }

@@ -150,6 +150,7 @@ async fn forward_requests<D: Dialect>(
         // Also if the client has left, its writes reach the gate, and their answers are read. The gate doesn't
         // finish a write that has come in part.
         Ok(()) | Err(Broken::Sender) => {
+            session.note_leaving();
             requests.end().await;
             session.all_is_sent.store(true, Relaxed);
             session.tally().has_left = true;
@@ -222,6 +223,13 @@ impl<'p, N> Session<'p, N> {
 
     pub(super) fn change_last(&self, change: impl FnOnce(&mut Request<N>)) {
         self.waiting.lock().back_mut().map(change);
+    }
+
+    /// The client sends no more.
+    pub(super) fn note_leaving(&self) {
+        if let Some(last) = self.waiting.lock().back() {
+            self.tally().given_up(last);
+        }
     }
 
     pub(super) fn become_opaque(&self) {

@@ -21,6 +21,11 @@ COMMANDS = {
     "mysql": (f"sh mariadb-admin {MARIADB} ping", f"sh mariadb {MARIADB} app -e \"INSERT INTO t VALUES ('a/#1')\""),
     "redis": (f'{REDIS_PY}.ping()"', f"{REDIS_PY}.set('a:#1', 1)\""),
 }
+WITH_TIMEOUT = {
+    "postgres": ("psql", "PGCONNECT_TIMEOUT=4 psql"),
+    "mysql": ("mariadb", "mariadb --connect-timeout=4"),
+    "redis": ("$PORT", "$PORT, socket_timeout=4"),
+}
 # These use the extended protocol.
 BIND = """sh python3 -c "__import__('psycopg').connect('host=127.0.0.1 port=$PORT user=job dbname=postgres', autocommit=True).execute("""
 BOUND_WRITE = BIND + "'INSERT INTO t VALUES (%s)', ['a/#2'], prepare=True)\""
@@ -47,6 +52,7 @@ COMPARED = [
     ("a read repeats no write", READABLE, 76, f"KILL_GATE; {FIRST}; START_GATE; {READ}"),
     ("the gate dies in a write", ALL, 76, f"{FIRST}; FREEZE_GATE; &write a/#2; KILL_GATE"),
     ("the gate stays frozen", "tcp", 76, f"{FIRST}; FREEZE_GATE; post a/#2"),
+    ("the gate stays frozen", "mysql", 76, f"{READ}; FREEZE_GATE; {COMMANDS['mysql'][1].replace(*WITH_TIMEOUT['mysql'])}"),
     ("the cause is named", "mysql", 76, f"KILL_STORE; {FIRST}; SAYS upstream-unreachable"),
     ("the gate dies between two writes", ALL, 76, f"{FIRST}; KILL_GATE; write a/#2"),
     ("a lost write is repeated", ALL, 0, f"{FIRST}; FREEZE_GATE; &write a/#2; START_GATE; {SECOND}"),
@@ -87,7 +93,10 @@ COMPARED = [
     ("a leader's write is refused", ALL, 76, f"FOLLOW; {FIRST}; CRASH 50ms; {SECOND}"),
 ]
 for protocol, (check, write) in COMMANDS.items():
+    impatient = write.replace(*WITH_TIMEOUT[protocol])
     COMPARED += [
+        ("a client gives up its login", protocol, 76, f"{READ}; FREEZE_GATE; {impatient}; RESUME_GATE; {READ}"),
+        ("a client gives up its login once", protocol, 0, f"FREEZE_GATE; {impatient}; RESUME_GATE; {write}"),
         ("a health check waits for the store", protocol, 0, f"KILL_STORE; {check}; START_STORE; {check}; {READ}"),
         ("only the check waits for the store", protocol, 76, f"KILL_STORE; {write}; {check}; START_STORE; {check}"),
     ]

@@ -128,6 +128,9 @@ class Scene:
     def freeze_gate(self):
         self.gate.signal(signal.SIGSTOP)
 
+    def resume_gate(self):
+        self.gate.signal(signal.SIGCONT)
+
     def crash(self, drain_timeout):
         """The gate has crashed after an older holder's write."""
         self.start_gate()

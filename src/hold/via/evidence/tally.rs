@@ -1,7 +1,7 @@
 //! Follows the requests and the transactions of one connection. Without `--strict`, it does nothing.
 
 use std::net::SocketAddr;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{KEPT_MAX, Missing, Repetition, Write};
 use crate::hold::via::failure::Failure;
@@ -142,6 +142,18 @@ impl<'p> Tally<'p> {
         self.uncommitted.clear();
     }
 
+    /// The client has left, and this was its last request. If it has waited for the answer in vain, it may have given up
+    /// a write. A late answer doesn't change that.
+    pub(in crate::hold::via) fn given_up<N>(&mut self, request: &Request<N>) {
+        if let Some(evidence) = &self.port.evidence
+            && request.effect == Effect::Prelude
+            && request.sent_at.elapsed() >= TIMEOUT_MIN
+        {
+            let missing = self.missing_prelude(request, &Failure::timed_out());
+            evidence.lock().note_missing(missing);
+        }
+    }
+
     /// The connection has ended, and these requests have no answer.
     pub(in crate::hold::via) fn ended<N>(&mut self, unanswered: &[Request<N>]) {
         // A database's session ends with its refusal.
@@ -221,3 +233,7 @@ impl Drop for Tally<'_> {
         }
     }
 }
+
+/// A little less than a client's usual shortest timeout. One that leaves sooner has only tried the port, or is a pool
+/// that ends with its program.
+const TIMEOUT_MIN: Duration = Duration::from_millis(800);
