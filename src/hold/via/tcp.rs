@@ -9,14 +9,14 @@ use super::opening::{Link, NotOpened, connect};
 use super::relay::{Dialect, Session, relay};
 use super::request::{Effect, Request, Target};
 use super::tcp_greeting::question;
-use super::tcp_turns::{Turns, Unjudged, session_name};
+use super::tcp_turns::{Turns, session_name};
 use crate::hold::SILENT_MAX;
 use crate::hold::presented::Presented;
 use crate::report::Report;
 
 struct Tcp<'p> {
     presented: Option<&'p Presented>,
-    turns: Turns,
+    turns: Turns<'p>,
 }
 
 /// Until it is known whether a gate fences the sessions, a second connection asks.
@@ -30,11 +30,10 @@ pub(super) async fn serve(client: Link, port: &Port) {
         Ok((presented, gate)) => {
             let tcp = Tcp {
                 presented,
-                turns: Turns::default(),
+                turns: Turns::new(port),
             };
-            let _unjudged = Unjudged(&tcp.turns, port);
             let (end, ()) = tokio::join!(relay(&tcp, session, client, gate), ask(port));
-            tcp.turns.judge(end, port).await;
+            tcp.turns.judge(end).await;
         }
         Err(why) => {
             if let Some(failure) = why.failure(port) {

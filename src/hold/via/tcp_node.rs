@@ -19,7 +19,7 @@ use super::refusals::Blame;
 use super::relay::{Dialect, Session, relay};
 use super::request::{Effect, Request, Target};
 use super::tcp_greeting::{claim, open};
-use super::tcp_turns::{Turns, Unjudged};
+use super::tcp_turns::Turns;
 use super::{Caught, Port, waits};
 use crate::base::Reason;
 use crate::hold::presented::Presented;
@@ -27,10 +27,10 @@ use crate::report::{Refusal, RefusalKind};
 use crate::wire::destination::Answer;
 use crate::wire::report::Fencing;
 
-struct Node {
+struct Node<'p> {
     has_token: bool,
     was_reset: AtomicBool,
-    turns: Turns,
+    turns: Turns<'p>,
 }
 
 /// The gate's side of a session that has begun, and the token that it has.
@@ -131,13 +131,12 @@ async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught
     let node = Node {
         has_token: presented.is_some(),
         was_reset: AtomicBool::new(false),
-        turns: Turns::default(),
+        turns: Turns::new(port),
     };
     let session = Session::new(port);
     session.become_opaque();
-    let _unjudged = Unjudged(&node.turns, port);
     let end = relay(&node, session, client, gate).await;
-    node.turns.judge(end, port).await;
+    node.turns.judge(end).await;
     // A reset has no reason. A claim shows whether the gate is there, and the token still good.
     let Some(presented) = presented.filter(|_| node.was_reset.into_inner()) else {
         return;
@@ -154,7 +153,7 @@ async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught
     }
 }
 
-impl Dialect for Node {
+impl Dialect for Node<'_> {
     type Note = ();
 
     fn passes_reset(&self) -> bool {

@@ -18,26 +18,31 @@ use super::{Caught, Port, Purpose, tcp_greeting};
 use crate::wire::destination::{Answer, Destination};
 
 /// Which side of a session has sent last.
-#[derive(Default)]
-pub(super) struct Turns {
+pub(super) struct Turns<'p> {
+    port: &'p Port,
     /// When the client has sent its last bytes, if the store has sent none since.
     unanswered: Mutex<Option<Instant>>,
     has_answer: AtomicBool,
 }
 
-/// If a session is given up before [`Turns::judge`] has ended, its unanswered bytes count as lost.
-pub(super) struct Unjudged<'u>(pub(super) &'u Turns, pub(super) &'u Port);
-
-impl Drop for Unjudged<'_> {
+/// If the session's task ends before [`Turns::judge`] has, the unanswered bytes count as lost.
+impl Drop for Turns<'_> {
     fn drop(&mut self) {
-        let Unjudged(turns, port) = self;
-        if let Some(write) = turns.take_unanswered(port) {
-            Tally::new(port).failed(&write, &Failure::broken());
+        if let Some(write) = self.take_unanswered() {
+            Tally::new(self.port).failed(&write, &Failure::broken());
         }
     }
 }
 
-impl Turns {
+impl<'p> Turns<'p> {
+    pub(super) fn new(port: &'p Port) -> Self {
+        Turns {
+            port,
+            unanswered: Mutex::default(),
+            has_answer: AtomicBool::new(false),
+        }
+    }
+
     pub(super) async fn pass_requests(&self, bytes: &mut OneWay) -> Result<(), Broken> {
         bytes.pass(bytes.received.len()).await?;
         while bytes.receive().await? {
@@ -57,7 +62,7 @@ impl Turns {
                 // The session waits no more.
                 session.change_first(|first| first.target = None);
             }
-            if let Some(write) = self.take_unanswered(session.port) {
+            if let Some(write) = self.take_unanswered() {
                 session.tally().answered(&write, Outcome::Done);
             }
             bytes.pass(bytes.received.len()).await?;
@@ -66,7 +71,8 @@ impl Turns {
     }
 
     /// Decides about the client's last bytes. They may be a lost write, or only a goodbye.
-    pub(super) async fn judge(&self, end: End, port: &Port) {
+    pub(super) async fn judge(&self, end: End) {
+        let port = self.port;
         let mut tally = Tally::new(port);
         let has_answer = self.has_answer.load(Relaxed);
         let Some(sent_at) = self.unanswered.lock().filter(|_| port.is_strict()) else {
@@ -81,8 +87,8 @@ impl Turns {
             (false, false) => !is_alive(port).await,
             (false, true) => true,
         };
-        // Only now, because the session may be given up while the store is asked.
-        let Some(write) = self.take_unanswered(port) else {
+        // The write is taken only now, so that `drop` counts it if the task ends during `is_alive`.
+        let Some(write) = self.take_unanswered() else {
             return;
         };
         if is_lost {
@@ -92,12 +98,12 @@ impl Turns {
         }
     }
 
-    fn take_unanswered(&self, port: &Port) -> Option<Request<()>> {
-        let sent_at = self.unanswered.lock().take().filter(|_| port.is_strict())?;
+    fn take_unanswered(&self) -> Option<Request<()>> {
+        let sent_at = self.unanswered.lock().take().filter(|_| self.port.is_strict())?;
         Some(Request {
             sent_at,
             effect: Effect::Write(Fingerprint::of(())),
-            ..Request::new(session_name(port), true, ())
+            ..Request::new(session_name(self.port), true, ())
         })
     }
 }
