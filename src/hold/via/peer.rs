@@ -115,7 +115,7 @@ pub(super) fn program(peer: SocketAddr, port: u16) -> Option<fs::File> {
 /// The client's command line, if the client is a process of the job.
 pub(super) fn command_line(peer: SocketAddr, port: u16) -> Option<Vec<u8>> {
     let line = fs::read(format!("/proc/{}/cmdline", process_of_job(peer, port)?));
-    // That of a process that has just ended is empty.
+    // The file is empty if the process has just ended.
     line.ok().filter(|line| !line.is_empty())
 }
 

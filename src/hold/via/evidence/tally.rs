@@ -234,6 +234,6 @@ impl Drop for Tally<'_> {
     }
 }
 
-/// A little less than a client's usual shortest timeout. One that leaves sooner has only tried the port, or is a pool
-/// that ends with its program.
+/// A little less than a client's usual shortest timeout. A client that leaves sooner is taken for a port check,
+/// or for a pool whose program has ended.
 const TIMEOUT_MIN: Duration = Duration::from_millis(800);
