@@ -1,5 +1,8 @@
 //! `hold` warns of an unprotected job, and `--strict` fails it. The jobs are real clients.
 
+use std::net::TcpListener;
+use std::{io, thread};
+
 use super::{Job, on_several_hosts, orders};
 use crate::harness::backends::{Apache, ProgramOutput};
 use crate::harness::gate::sessions::{database, tcp};
@@ -141,6 +144,25 @@ fn in_each_protocol_only_an_enforcing_gate_counts_as_protection() {
         says(&case.hold(&job, observing.port, ""), 0, "mode: observe");
         says(&case.hold(&job, observing.port, "--strict"), 125, "mode: observe");
     }
+}
+
+#[test]
+fn a_tcp_store_that_never_answers_is_no_gate() {
+    let store = TcpListener::bind("127.0.0.1:0").unwrap();
+    let via = format!("--via STORE=tcp://{}/all", store.local_addr().unwrap());
+    thread::spawn(move || {
+        for mut session in store.incoming().flatten() {
+            thread::spawn(move || io::copy(&mut session, &mut io::sink()));
+        }
+    });
+    let job = Job::new();
+    let script = format!("{PORT}; bash -c \"echo a > /dev/tcp/127.0.0.1/$PORT\"");
+    says(&job.hold(&via, &script), 0, "the address is no gate");
+    says(
+        &job.hold(&format!("--strict {via}"), &script),
+        125,
+        "the address is no gate",
+    );
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Plain TCP: sends the token in a first line. The whole session is one write, and a reset is all that the gate
 //! can say about it.
 
-use tokio::time::timeout;
+use std::io;
+
+use tokio::time::{sleep, timeout};
 
 use super::Port;
 use super::one_way::{Broken, OneWay};
@@ -9,7 +11,8 @@ use super::opening::{Link, NotOpened, connect};
 use super::relay::{Dialect, Session, relay};
 use super::request::{Effect, Request, Target};
 use super::tcp_greeting::question;
-use super::tcp_turns::{Turns, session_name};
+use super::tcp_turns::{DYING, Turns, session_name};
+use crate::endpoint::Endpoint;
 use crate::hold::SILENT_MAX;
 use crate::hold::presented::Presented;
 use crate::report::Report;
@@ -48,13 +51,23 @@ pub(super) async fn serve(client: Link, port: &Port) {
 
 async fn ask(port: &Port) {
     if port.protection.is_unknown()
-        && let Ok(Ok(answer)) = timeout(SILENT_MAX, question(&port.gate)).await
+        && let Ok(Ok(answer)) = timeout(SILENT_MAX, answer_of(&port.gate)).await
     {
         port.note_fencing(
             &session_name(port),
             Report::read(&answer).map(|report| report.fencing),
         );
     }
+}
+
+/// A store may end the connection without an answer, but so does a gate that dies. Only the store does it twice.
+async fn answer_of(gate: &Endpoint) -> io::Result<String> {
+    let answer = question(gate).await?;
+    if !answer.is_empty() {
+        return Ok(answer);
+    }
+    sleep(DYING).await;
+    question(gate).await
 }
 
 impl Dialect for Tcp<'_> {

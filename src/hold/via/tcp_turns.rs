@@ -137,5 +137,5 @@ async fn is_alive(port: &Port) -> bool {
 /// If the store ends a session as soon as its client has, nothing is asked.
 const PROMPT: Duration = Duration::from_millis(250);
 /// A dying process may close its listener after its connections.
-const DYING: Duration = Duration::from_millis(100);
+pub(super) const DYING: Duration = Duration::from_millis(100);
 const PROBE_MAX: Duration = Duration::from_secs(4);

@@ -56,6 +56,7 @@ COMPARED = [
     ("the cause is named", "mysql", 76, f"KILL_STORE; {FIRST}; SAYS upstream-unreachable"),
     ("the gate dies between two writes", ALL, 76, f"{FIRST}; KILL_GATE; write a/#2"),
     ("a lost write is repeated", ALL, 0, f"{FIRST}; FREEZE_GATE; &write a/#2; START_GATE; {SECOND}"),
+    ("the gate dies before its first answer", ALL, 0, f"FREEZE_GATE; &connect; &write a/#1; START_GATE; {FIRST}"),
     ("another write repeats no lost one", READABLE, 76, f"{READ}; FREEZE_GATE; &write a/#1; START_GATE; {SECOND}"),
     ("draining", ALL, 76, f"{FIRST}; CRASH 50ms; {SECOND}"),
     ("draining, and repeated", ALL, 0, f"CRASH 50ms; {FIRST}; START_GATE; {FIRST}"),
