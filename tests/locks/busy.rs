@@ -89,6 +89,9 @@ fn redlock_without_a_majority_is_not_busy() {
     servers[1].ask("SET job other");
     servers[2].kill();
     assert_both_say(&url, 75, "another process");
+    // Two clients have split the votes.
+    servers[1].ask("SET job third");
+    assert_both_say(&url, 125, "majority");
     servers[1].ask("DEL job");
     assert_both_say(&url, 125, "majority");
     servers[1].kill();

@@ -1,5 +1,6 @@
 //! The keys of a lock, the value of its holder, and the scripts that change them.
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -35,8 +36,12 @@ pub(super) enum Reply {
     Restarted(u64),
     /// The key was missing, and [`Script::Spread`] has set it.
     Joined,
-    No,
+    No(Owner),
 }
+
+/// A hash of another client's value. It is the default if the key is missing, or if the script can't read it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Owner(u64);
 
 impl Locker {
     pub(super) fn new(lock: &str, ttl: Duration, layout: Layout) -> Locker {
@@ -97,8 +102,17 @@ impl Reply {
             "yes" => number().map(Reply::Yes),
             "forgetful" => number().map(Reply::Restarted),
             "joined" => Some(Reply::Joined),
-            "no" => Some(Reply::No),
+            "no" => Some(Reply::No(Owner::of(answer.list().get(1)))),
             _ => None,
+        }
+    }
+}
+
+impl Owner {
+    fn of(value: Option<&Value>) -> Owner {
+        match value {
+            Some(Value::Text(value)) => Owner(BuildHasherDefault::<DefaultHasher>::new().hash_one(value)),
+            _ => Owner::default(),
         }
     }
 }
@@ -189,7 +203,7 @@ if type(value) == 'table' then
     if string.find(value.err, 'WRONGTYPE') then return {'no'} end
     return value
 end
-if value and string.sub(value, 1, #ARGV[1]) ~= ARGV[1] then return {'no'} end";
+if value and string.sub(value, 1, #ARGV[1]) ~= ARGV[1] then return {'no', string.sub(value, 1, 256)} end";
 
 /// A second call gives the same number, since the first answer may have been lost. `PEXPIRE` also shows
 /// before the job begins that this user may renew. Lua counts exactly up to 2^53.

@@ -97,9 +97,7 @@ enum Outcome {
     /// The number, and the start of the lease.
     Taken(u64, Moment),
     Busy,
-    /// Other clients have too many of Redlock's servers. They may only have tried at the same moment.
-    Outvoted,
-    /// The servers that didn't answer would have decided.
+    /// Clients have split Redlock's votes, or the servers that didn't answer would have decided.
     NoMajority,
 }
 
@@ -138,7 +136,7 @@ impl RedisLock {
             Servers::Most(redlock) => redlock.take(&mut self.locker).await,
             Servers::One(primary) => Ok(match primary.run(Script::Take, &self.locker).await? {
                 (Reply::Yes(number) | Reply::Restarted(number), sent_at) => Outcome::Taken(number, sent_at),
-                (Reply::No | Reply::Joined, _) => Outcome::Busy,
+                (Reply::No(_) | Reply::Joined, _) => Outcome::Busy,
             }),
         }
     }
@@ -152,42 +150,25 @@ impl RedisLock {
 
 impl LockClient for RedisLock {
     async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
-        let mut lost_votes = 0;
         loop {
             let taken = self.try_it().await;
             // Cron mails each line of a job that it starts with `--try`, and Redis forgets by default. So
             // such a job hears of restarts only if it lasts until its first renewal.
             self.warn_of(if wait { Risks::All } else { Risks::WhileUp });
-            lost_votes = if matches!(taken, Ok(Outcome::Outvoted)) {
-                lost_votes + 1
-            } else {
-                0
-            };
-            let is_busy = match taken? {
+            match taken? {
                 Outcome::Taken(number, sent_at) => {
                     self.number = number;
                     return Ok(Some(Taken::of(number, sent_at)));
                 }
-                Outcome::Busy => true,
-                // Clients that have split the votes give them back at once.
-                Outcome::Outvoted => {
-                    lost_votes >= LOST_VOTES_MAX || matches!(self.holder().await, Ok(Some(_)))
-                }
-                Outcome::NoMajority => false,
-            };
-            progress.note(if is_busy {
-                Obstacle::Holder
-            } else {
-                Obstacle::NoMajority
-            });
-            if !wait && is_busy {
-                return Ok(None);
+                Outcome::Busy if !wait => return Ok(None),
+                Outcome::Busy => progress.note(Obstacle::Holder),
+                Outcome::NoMajority => progress.note(Obstacle::NoMajority),
             }
             // Clients that all pause for the same time would get in each other's way again and again.
             let random = RandomState::new().hash_one(0) % 100;
             sleep(PAUSE + Duration::from_millis(random)).await;
             // After the pause, because the caller may try again.
-            if !wait && lost_votes == 0 {
+            if !wait {
                 return Err(progress.trouble());
             }
         }
@@ -222,7 +203,5 @@ impl LockClient for RedisLock {
 
 /// The pause between two tries, while another client has the lock.
 const PAUSE: Duration = Duration::from_millis(200);
-/// So many lost votes in a row show a holder, and not clients that began at the same moment.
-const LOST_VOTES_MAX: u64 = 3;
 const HEDGE_DELAY_MIN: Duration = Duration::from_millis(100);
 const HEDGE_DELAY_MAX: Duration = Duration::from_millis(500);

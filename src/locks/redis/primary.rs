@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::errors::check;
-use super::keys::{Locker, Reply, Script, slot};
+use super::keys::{Locker, Owner, Reply, Script, slot};
 use super::link::{Command, Info, command};
 use super::monitors::{Consensus, Monitors};
 use super::node::{Answer, NODES, Node};
@@ -81,7 +81,7 @@ impl Primary {
     /// Runs a script. Returns what it says, and when it was sent.
     pub(super) async fn run(&mut self, script: Script, locker: &Locker) -> Result<(Reply, Moment), Trouble> {
         if script == Script::Release && !self.may_hold {
-            return Ok((Reply::No, Moment(0)));
+            return Ok((Reply::No(Owner::default()), Moment(0)));
         }
         self.may_hold = true;
         for _ in 0..HOPS_MAX {
@@ -110,7 +110,7 @@ impl Primary {
         let strange = || Trouble::Away(format!("{}: the script's answer makes no sense", node.address));
         let reply = Reply::read(&replies[0]).ok_or_else(strange)?;
         // On a primary that can't give a lease, the key may be that of another client that tries in vain.
-        if reply == Reply::No && !(script == Script::Take && self.monitors.exist()) {
+        if matches!(reply, Reply::No(_)) && !(script == Script::Take && self.monitors.exist()) {
             return Ok(Some((reply, sent_at)));
         }
         self.note_replicas(&Info::of(&replies[replies.len() - 1]));

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 
 use super::Outcome;
 use super::fan_out::{Answers, Unneeded, ask_each};
-use super::keys::{Locker, Reply, Script};
+use super::keys::{Locker, Owner, Reply, Script};
 use super::primary::Primary;
 use super::target::Target;
 use crate::base::Moment;
@@ -31,6 +31,8 @@ struct Votes {
     /// How many of `yes` come from servers that may have forgotten a lock when they were restarted.
     restarted: usize,
     no: usize,
+    /// Whose keys the servers with a no have.
+    owners: Vec<Owner>,
     troubles: Vec<Trouble>,
 }
 
@@ -73,7 +75,7 @@ impl Redlock {
             )));
         }
         match votes.yes.len() + votes.no >= self.majority() {
-            true if votes.no > self.servers.len() - self.majority() => Ok(Outcome::Outvoted),
+            true if votes.of_one_owner() >= self.majority() => Ok(Outcome::Busy),
             true => Ok(Outcome::NoMajority),
             false => Err(self.why_too_few(votes.troubles)),
         }
@@ -121,7 +123,11 @@ impl Redlock {
         let mut votes = Votes::default();
         while let Some(answer) = answers.next().await {
             votes.add(answer);
-            if votes.yes.len() - votes.restarted >= self.majority() || votes.no >= self.majority() {
+            let against = match script {
+                Script::Take => votes.of_one_owner(),
+                _ => votes.no,
+            };
+            if votes.yes.len() - votes.restarted >= self.majority() || against >= self.majority() {
                 break;
             }
             if votes.no > 0 && votes.yes.len() + votes.no >= self.majority() {
@@ -174,8 +180,18 @@ impl Votes {
                 self.yes.push((number, sent_at));
                 self.restarted += 1;
             }
-            Ok((Reply::No | Reply::Joined, _)) => self.no += 1,
+            Ok((Reply::No(owner), _)) => {
+                self.no += 1;
+                self.owners.push(owner);
+            }
+            Ok((Reply::Joined, _)) => self.no += 1,
             Err(trouble) => self.troubles.push(trouble),
         }
+    }
+
+    /// The most servers that one other client has. Clients that have split the votes are no holders.
+    fn of_one_owner(&self) -> usize {
+        let count = |owner: &Owner| self.owners.iter().filter(|other| *other == owner).count();
+        self.owners.iter().map(count).max().unwrap_or(0)
     }
 }
