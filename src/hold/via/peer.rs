@@ -88,8 +88,13 @@ impl Guard {
     fn find_other_job(&self, inode: u64) -> Option<i32> {
         let mut known = self.other_jobs.lock();
         if known.found_at.is_none_or(|at| at.elapsed() > KNOWN_FOR) {
+            // `verify` opens a port for each of its requests. On a busy host, the searches would outlast its lease.
+            let own_id = std::process::id().cast_signed();
+            if has_open(own_id, inode) {
+                return None;
+            }
             let mut own: Vec<i32> = descendants().iter().map(|process| process.id).collect();
-            own.push(std::process::id().cast_signed());
+            own.push(own_id);
             known.ids = entries("/proc")
                 .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
                 .filter(|id| !own.contains(id))
@@ -286,5 +291,15 @@ mod tests {
         );
         drop(client);
         assert!(!is_open(peer, port));
+    }
+
+    #[test]
+    fn a_client_in_this_process_causes_no_search_for_other_jobs() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let client = TcpStream::connect(address).unwrap();
+        let guard = Guard::new("34".into());
+        assert_eq!(guard.admit(client.local_addr().unwrap(), address.port()), Ok(()));
+        assert_eq!(guard.other_jobs.lock().found_at, None);
     }
 }
