@@ -156,7 +156,11 @@ fn a_tcp_store_that_never_answers_is_no_gate() {
         }
     });
     let job = Job::new();
-    let script = format!("{PORT}; bash -c \"echo a > /dev/tcp/127.0.0.1/$PORT\"");
+    let client = "import socket
+session = socket.create_connection(('127.0.0.1', $PORT))
+session.shutdown(socket.SHUT_WR)
+session.recv(1)";
+    let script = format!("{PORT}; python3 -c \"{client}\"");
     says(&job.hold(&via, &script), 0, "the address is no gate");
     says(
         &job.hold(&format!("--strict {via}"), &script),

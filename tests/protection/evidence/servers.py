@@ -60,6 +60,8 @@ class Server:
     def signal(self, number):
         """Each process of PostgreSQL has its own group. Returns these children."""
         self.process.send_signal(signal.SIGSTOP)
+        # On a busy machine, other threads run on for a while.
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         children = subprocess.run(["pgrep", "-P", str(self.process.pid)], capture_output=True, check=False).stdout.split()
         for pid in [*children, self.process.pid]:
             os.kill(int(pid), number)
