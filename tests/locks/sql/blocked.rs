@@ -8,6 +8,7 @@ use super::waiting::assert_keeps_the_order;
 use super::{Hold, Running, original, wait_for_waiters};
 use crate::harness::backends::installed;
 use crate::harness::locks::{Database, Kind, PASSWORD};
+use crate::harness::poll::poll;
 use crate::harness::processes::send_signal;
 
 #[test]
@@ -99,7 +100,10 @@ fn assert_a_locked_table_is_named(database: &Database, statements: &str) {
         Kind::Postgres => "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'BEGIN; SET LOCAL%'",
         Kind::Mysql => "SELECT count(*) FROM information_schema.processlist WHERE info LIKE 'UPDATE%'",
     };
-    database.wait_for(blocked, "1");
+    // The slower the waiter's login was, the longer it keeps the lock.
+    poll("the waiter's next try", Duration::from_secs(90), || {
+        (database.sql(blocked) == "1").then_some(())
+    });
     wait_until_free(database);
     assert_wait_ends(&hold, 125, BLOCKED);
     blocker.finish();

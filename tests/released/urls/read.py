@@ -10,6 +10,7 @@ import os
 import subprocess
 import sys
 import tempfile
+import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -17,6 +18,7 @@ import servers
 
 PROGRAM = str(Path(sys.argv[1]).resolve())
 CORPUS = (Path(__file__).parent / "corpus.txt").read_text()
+CONNECT_TIMEOUT = 5
 LEADER = ["--lock", "exec:echo 1"]
 TOKENS = {"http": "header", "redis": "connection", "postgres": "startup_option", "mysql": "connection_attribute", "tcp": "preface"}
 
@@ -42,15 +44,22 @@ def readings(section):
     protocol, *cases = section.splitlines()
     stub = getattr(servers, protocol.capitalize())
     stub.start()
+    return [line for case in cases for line in read(protocol, stub, case)]
+
+
+def read(protocol, stub, case, tries=5):
+    *variables, url = case.split()
+    environment = {"PATH": os.environ["PATH"], "HOME": "/nowhere", "USER": "shell"} | dict(one.split("=", 1) for one in variables)
     lines = []
-    for case in cases:
-        *variables, url = case.split()
-        environment = {"PATH": os.environ["PATH"], "HOME": "/nowhere", "USER": "shell"} | dict(one.split("=", 1) for one in variables)
-        for name, words in commands(protocol, url):
-            stub.seen.clear()
-            done = subprocess.run([PROGRAM, *words], env=environment, capture_output=True, text=True, timeout=60, check=False)
-            seen = done.stdout.split() if name == "via" else sorted(stub.seen)
-            lines.append(f"{name} {case} => {'; '.join([str(done.returncode), *seen])}")
+    for name, words in commands(protocol, url):
+        stub.seen.clear()
+        began = time.monotonic()
+        done = subprocess.run([PROGRAM, *words], env=environment, capture_output=True, text=True, timeout=60, check=False)
+        # The stubs answer at once. On a busy machine, a slow command may show its timeout, and not how it reads the URL.
+        if time.monotonic() - began >= CONNECT_TIMEOUT and tries > 1:
+            return read(protocol, stub, case, tries - 1)
+        seen = done.stdout.split() if name == "via" else sorted(stub.seen)
+        lines.append(f"{name} {case} => {'; '.join([str(done.returncode), *seen])}")
     return lines
 
 
