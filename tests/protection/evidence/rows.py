@@ -88,7 +88,9 @@ COMPARED = [
     ("a prepared write repeats", "postgres", 0, f"KILL_GATE; {SECOND}; START_GATE; {BOUND_WRITE}"),
     ("a prepared read doesn't", "postgres", 76, f"KILL_GATE; {SECOND}; START_GATE; {BOUND_READ}"),
     ("the job waits for the gate", "postgres", 0, f"KILL_GATE; {IS_READY}; START_GATE; {READ}"),
-    ("a reader waits for the store", ALL, 0, f"KILL_STORE; connect; START_STORE; {READ}"),
+    ("a reader waits for the store", READABLE, 0, f"KILL_STORE; connect; START_STORE; {READ}"),
+    # A session repeats only one that has failed already, so the job must wait for that.
+    ("a reader waits for the store", "tcp", 0, f"KILL_STORE; {READ}; START_STORE; {READ}"),
     ("one of two gates is down", "postgres mysql", 0, f"TWO_GATES; {FIRST}; {READ}"),
     ("a leader", ALL, 0, f"FOLLOW; {FIRST}"),
     ("a leader's write is refused", ALL, 76, f"FOLLOW; {FIRST}; CRASH 50ms; {SECOND}"),
