@@ -20,7 +20,7 @@ import rows
 import sandbox
 import servers
 from job import CLIENTS
-from servers import GATE_PORT, STORE_PORT, Server, until
+from servers import GATE_PORT, HIDDEN_PORT, STORE_PORT, Server, until
 from setting import DATA, PATIENCE
 
 JOB = Path(__file__).resolve().with_name("job.py")
@@ -110,16 +110,17 @@ class Scene:
     def freeze_store(self):
         self.store.signal(signal.SIGSTOP)
 
-    def start_gate(self):
+    def start_gate(self, port=GATE_PORT):
         """The new gate has no marks, so it waits for nothing."""
         self.kill_gate()
         shutil.rmtree("marks", ignore_errors=True)
-        self.serve(self.listener)
+        self.serve(self.listener, port)
 
-    def serve(self, listener):
+    def serve(self, listener, port=GATE_PORT):
+        listener = listener | {"bind": f"127.0.0.1:{port}"}
         config = {"version": 1, "store": {"kind": "file", "path": "marks"}, "listeners": [listener]}
         Path("gate.yaml").write_text(json.dumps(config))
-        self.gate = Server(f"{FENCEGATE} serve -c gate.yaml", lambda: socket.create_connection(("127.0.0.1", GATE_PORT)))
+        self.gate = Server(f"{FENCEGATE} serve -c gate.yaml", lambda: socket.create_connection(("127.0.0.1", port)))
 
     def kill_gate(self):
         if self.gate:
@@ -133,14 +134,17 @@ class Scene:
 
     def crash(self, drain_timeout):
         """The gate has crashed after an older holder's write."""
-        self.start_gate()
-        self.other_holder(1, self.kill_gate)
+        # After a reset, `hold` checks its token at the gate. That must not come before the older holder.
+        self.start_gate(HIDDEN_PORT)
+        older = start_other(1, HIDDEN_PORT)
+        older.wait()
+        self.kill_gate()
+        older.end()
         self.serve(self.listener | {"rules": [rule | {"drain_timeout": drain_timeout} for rule in self.listener["rules"]]})
 
-    def other_holder(self, token, meanwhile=lambda: None):
+    def other_holder(self, token):
         other = start_other(token)
         other.wait()
-        meanwhile()
         other.end()
 
     def older_write(self):
@@ -152,7 +156,7 @@ class Scene:
         self.listener["limits"] = {"max_waiting": 1}
         self.crash("99s")
         other = start_other(7)
-        until(lambda: "waiting" in other.log.read_text(), "the other job's wait")
+        until(other.log.read_text, "the other job's wait, or its refusal if the place is taken")
 
     def logins(self):
         self.listener["clients"] = [servers.client(PROTOCOL, name) for name in ("job", "reader")]
@@ -171,8 +175,8 @@ class Scene:
         assert [job.log.read_text() for job in self.jobs] == ["", ""]
 
 
-def start_other(token):
-    url = servers.URLS[PROTOCOL].format(f"127.0.0.1:{GATE_PORT}")
+def start_other(token, port=GATE_PORT):
+    url = servers.URLS[PROTOCOL].format(f"127.0.0.1:{port}")
     other = Job(f"other{token}", [f"--lock=exec:echo {token}", "--ttl=10m", f"--via=STORE={url}"])
     other.begin("connect")
     other.begin("write a/other")

@@ -14,6 +14,8 @@ from setting import PATIENCE
 # The sandbox has its own network.
 STORE_PORT = 7000
 GATE_PORT = 7001
+# For a gate that the row's jobs can't reach.
+HIDDEN_PORT = 7002
 NGINX = f"""daemon off; master_process off; pid pid; events {{}}
 http {{ access_log off; {" ".join(f"{kind}_temp_path temp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))}
     server {{ listen {STORE_PORT}; root .; dav_methods PUT DELETE MKCOL; create_full_put_path on; }} }}"""
@@ -101,7 +103,7 @@ def listener(protocol):
     if protocol not in ("http", "tcp"):
         upstream["proof"] = False
     rules = [rule | {"name": rule["resource"]} for rule in RULES[protocol]]
-    return {"name": "gate", "protocol": protocol, "bind": f"127.0.0.1:{GATE_PORT}", "upstream": upstream, "rules": rules}
+    return {"name": "gate", "protocol": protocol, "upstream": upstream, "rules": rules}
 
 
 def client(protocol, name):
