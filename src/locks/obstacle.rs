@@ -47,7 +47,10 @@ pub(crate) enum Obstacle {
         "the Lease seems abandoned, and can be taken only after its duration; --wait must be longer than that"
     )]
     Abandoned,
-    #[error("no client has a majority of Redlock's servers that answer; check that all of them run")]
+    #[error(
+        "no client has a majority of Redlock's servers that answer; check that all of them run, and that none has \
+         a key that an earlier client has left behind"
+    )]
     NoMajority,
 }
 

@@ -62,7 +62,7 @@ fn code_inside<'a>(code: &'a str, text: &str) -> &'a str {
 
 const RIGHTS: &str = "with ACL SETUSER, give the user the keys NAME and {NAME}:fencing-token, and for hold +eval +get \
     +set +pexpire +del +time +mget +exists +info +select +wait, for the gate +mget +exists +info +select; \
-    redisson=true also needs +hget +hset and the key redisson_lock_token:{NAME}";
+    redisson=true also needs +hget +hset +publish +spublish &redisson_lock__channel:* and the key redisson_lock_token:{NAME}";
 
 const STATES: [(&str, &str); 9] = [
     ("LOADING", "is still loading its data"),
