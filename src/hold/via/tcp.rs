@@ -60,7 +60,8 @@ async fn ask(port: &Port) {
     }
 }
 
-/// A store may end the connection without an answer, but so does a gate that dies. Only the store does it twice.
+/// A store may end the connection without an answer, and so does a gate that dies. A second try tells them apart,
+/// because a dead gate takes no connection.
 async fn answer_of(gate: &Endpoint) -> io::Result<String> {
     let answer = question(gate).await?;
     if !answer.is_empty() {

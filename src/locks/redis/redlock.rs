@@ -31,7 +31,7 @@ struct Votes {
     /// How many of `yes` come from servers that may have forgotten a lock when they were restarted.
     restarted: usize,
     no: usize,
-    /// Whose keys the servers with a no have.
+    /// The owner of the key at each server that has refused.
     owners: Vec<Owner>,
     troubles: Vec<Trouble>,
 }

@@ -156,7 +156,7 @@ class Scene:
         self.listener["limits"] = {"max_waiting": 1}
         self.crash("99s")
         other = start_other(7)
-        until(other.log.read_text, "the other job's wait, or its refusal if the place is taken")
+        until(other.log.read_text, "the other job's wait, or its refusal by a full queue")
 
     def logins(self):
         self.listener["clients"] = [servers.client(PROTOCOL, name) for name in ("job", "reader")]
