@@ -45,7 +45,7 @@ def check(site, name):
     site.need(store, "gate")
     [order] = site.new_orders(store, 1)
     url = f"{store}://app:secret@127.0.0.1:{site.ports[servers.GATE_PORTS[store]]}/shop"
-    statements = [re.search(FENCES[store], page.TEXT)[1], f"UPDATE orders SET paid = paid + 1 WHERE id = {order}"]
+    statements = [re.search(FENCES[store], page.FILES["with-pg.mjs"] + page.FILES["with-mysql2.mjs"])[1], f"UPDATE orders SET paid = paid + 1 WHERE id = {order}"]
     before = missing(site)
     ended = subprocess.run([*PROGRAMS[program](), variant, url, *statements, f"order/{order}"], capture_output=True, text=True, check=False)
     assert re.fullmatch("done\n.*stale-token.*\ndone\n", ended.stdout), ended.stdout + ended.stderr

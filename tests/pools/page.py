@@ -1,9 +1,13 @@
-"""Takes the recipes out of docs/pools.md. It changes their ports, and adds the points at which a worker can pause."""
+"""Takes the recipes out of docs/pools.md and released/. It changes their ports, and adds the points at which a worker can pause."""
 
 import re
 from pathlib import Path
 
-TEXT = (Path(__file__).resolve().parents[2] / "docs/pools.md").read_text()
+ROOT = Path(__file__).resolve().parents[2]
+TEXT = (ROOT / "docs/pools.md").read_text()
+# A block of the page is a file if its first line is a comment with the file's name.
+FILES = dict(re.findall(r"(?ms)^```\w+\n(?:#|//|--) (\S+)\n(.*?)^```", TEXT))
+FILES |= {file.name: file.read_text() for file in (ROOT / "tests/pools/released").glob("*.*")}
 
 LOCK = {"locked": "token = .*draw", "numbered": "token = .*draw"}
 SQL = {"read": "SELECT paid", "written": "UPDATE orders"}
@@ -23,18 +27,21 @@ CALLS = {".py": 'reach("{}", locals())', ".mjs": 'await reach("{}");', ".java": 
 
 
 def write_files(folder, ports):
-    """Writes each block whose first line is a comment with a file's name."""
-    for text, name in re.findall(r"(?ms)^```\w+\n((?:#|//|--|;) (\S+)\n.*?)^```", TEXT):
-        for point, line in POINTS.get(name, {}).items():
-            text = add_point(text, line, point, CALLS[Path(name).suffix])
-        (folder / name).write_text(with_ports(text, ports))
+    for name, text in FILES.items():
+        (folder / name).write_text(with_ports(with_points(name, text), ports))
+
+
+def with_points(name, text):
+    for point, line in POINTS.get(name, {}).items():
+        text = add_point(text, line, point, CALLS[Path(name).suffix])
+    return text
 
 
 def add_point(text, line, point, call):
     call = call.format(point)
     both = rf"\1{call}\n\g<0>" if point == "locked" else rf"\g<0>\1{call}\n"
-    text, count = re.subn(rf"(?m)^( *).*{line}.*\n", both, text)
-    assert count == 1, f"docs/pools.md: {count} lines of a recipe match {line!r}"
+    text, count = re.subn(rf"(?m)^([ \t]*).*{line}.*\n", both, text)
+    assert count == 1, f"{count} lines of a recipe match {line!r}"
     return text
 
 
@@ -44,7 +51,7 @@ def points(file):
 
 
 def configuration(ports):
-    return with_ports(re.search(r"(?ms)^```yaml\n(.*?)^```", TEXT)[1], ports)
+    return with_ports(FILES["fence.yaml"], ports)
 
 
 def gate_user(server):

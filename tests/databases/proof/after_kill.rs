@@ -134,10 +134,9 @@ fn a_gate_that_starts_later_does_not_wait_again_for_a_killed_one() {
     raise(&later, 34);
 }
 
-/// The configuration of `docs/pools.md`.
+/// A configuration for pools, with a listener for each store.
 fn recipe() -> String {
-    let blocks = pages::blocks(&pages::page("docs/pools.md"));
-    blocks[0].text.replace("gate.password", &PKI.show("password"))
+    pages::page("tests/pools/released/fence.yaml").replace("gate.password", &PKI.show("password"))
 }
 
 #[test]
