@@ -16,7 +16,7 @@ fn services_keep_their_pools_and_lose_no_update_when_workers_pause() {
 #[test]
 #[ignore = "needs Go and Maven, and installs further drivers"]
 fn further_drivers_need_no_list_of_their_own_queries() {
-    run_suite(&["drivers"]);
+    run_suite(&["drivers", "go"]);
 }
 
 fn run_suite(names: &[&str]) {

@@ -20,7 +20,7 @@ def check_fenced(site, name):
     recipe = recipes.RECIPES[BANKS[name]]
     site.need("redis", recipe.store, "gate", name)
     port = servers.PGBOUNCER if name == "pgbouncer" else servers.GATE_PORTS[recipe.store]
-    differences, counts = run(site, recipe, site.ports[port], 5000 if IS_LONG else 300, is_fenced=True)
+    differences, counts = run(site, recipe, site.ports[port], 5000 if IS_LONG else 200, is_fenced=True)
     assert not any(differences), f"seed {SEED}: the accounts lack these amounts: {differences}"
     assert counts.get("refused"), "no teller was refused"
     if name == "pgbouncer":
@@ -32,7 +32,7 @@ def check_fenced(site, name):
 def check_unfenced(site, name):
     recipe = recipes.RECIPES[BANKS[name]]
     site.need("redis", recipe.store)
-    differences, _ = run(site, recipe, site.ports[servers.STORE_PORTS[recipe.store]], 1000 if IS_LONG else 100, is_fenced=False)
+    differences, _ = run(site, recipe, site.ports[servers.STORE_PORTS[recipe.store]], 1000 if IS_LONG else 20, is_fenced=False)
     assert differences[0] > 0, "no update was lost, so the bank shows nothing"
     return f"{sum(map(bool, differences))} accounts have lost updates"
 

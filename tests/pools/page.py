@@ -8,6 +8,8 @@ TEXT = (ROOT / "docs/pools.md").read_text()
 # A block of the page is a file if its first line is a comment with the file's name.
 FILES = dict(re.findall(r"(?ms)^```\w+\n(?:#|//|--) (\S+)\n(.*?)^```", TEXT))
 FILES |= {file.name: file.read_text() for file in (ROOT / "tests/pools/released").glob("*.*")}
+# The page's rule, for both databases.
+PASSING = (ROOT / "examples/fence.yaml").read_text()
 
 LOCK = {"locked": "token = .*draw", "numbered": "token = .*draw"}
 SQL = {"read": "SELECT paid", "written": "UPDATE orders"}
@@ -22,12 +24,15 @@ POINTS = {
     "with-mysql2.mjs": SQL,
     "with-ioredis.mjs": {"read": '"GET"'},
     "Orders.java": {"locked": "checkExists", "numbered": "node == null", **SQL},
+    "orders.go": {"locked": r"draw\.Run", "numbered": r"draw\.Run", "read": r"SQL\.Read.*\n.*\n", "written": r"SQL\.Write.*\n.*\n"},
 }
-CALLS = {".py": 'reach("{}", locals())', ".mjs": 'await reach("{}");', ".java": 'Workers.reach("{}");'}
+CALLS = {".py": 'reach("{}", locals())', ".mjs": 'await reach("{}");', ".java": 'Workers.reach("{}");', ".go": 'Reach(ctx, "{}")'}
 
 
 def write_files(folder, ports):
     for name, text in FILES.items():
+        # The workers run their queries without a lock on the recipe's pool.
+        text = text.replace("const pool =", "export const pool =")
         (folder / name).write_text(with_ports(with_points(name, text), ports))
 
 
@@ -61,7 +66,7 @@ def gate_user(server):
 
 def refusal(client):
     """The expression that is true if `error` is a refusal."""
-    return re.search(rf"(?m)^\| {re.escape(client)} \| `(.*)` \|$", TEXT)[1]
+    return re.search(rf"(?m)^\| {re.escape(client)} \| `(.*)` \|$", TEXT + FILES["README.md"])[1]
 
 
 def with_ports(text, ports):

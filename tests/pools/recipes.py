@@ -4,6 +4,7 @@ The workers are in one process, which reads commands and answers each with one l
 
   WORKER ORDER AMOUNT POINT    the worker `a` or `b` calls `pay(ORDER, AMOUNT)`, and pauses at POINT
   resume                       the paused worker goes on
+  unlocked STATEMENT           runs the statement on the same pool, without a lock. Only in Node.js and Go
 
 The answers are `paused`, `done`, `refused` for the error that the page documents, and `failed: ERROR`.
 """
@@ -17,6 +18,7 @@ from contextlib import ExitStack
 from functools import partial
 from typing import NamedTuple
 
+import in_go
 import page
 import servers
 from kazoo.client import KazooClient
@@ -72,24 +74,27 @@ def check(site, recipe):
     is_java = recipe.file.endswith(".java")
     site.need("redis", recipe.store, "gate", *["zookeeper"] * is_java)
     with ExitStack() as stack:
-        workers = Workers(stack, site, recipe)
-        end_lease = in_zookeeper(stack, site) if is_java else partial(end_lease_in_redis, site)
-        workers.use_both_connections()
-        opened = workers.connections()
-        assert opened, "the pool has no connection to the gate"
-        for point in page.points(recipe.file) * (5 if IS_LONG else 1):
-            [order] = site.new_orders(recipe.store, 1)
-            workers.expect(f"a {order} 1 {point}", "paused")
-            end_lease(order)
-            workers.expect(f"b {order} 10 never", "done")
-            workers.expect("resume", ".*NOTHELD.*" if point == "locked" else "refused")
-            assert site.paid(recipe.store, [order]) == [10], f"the worker that paused at `{point}` has written"
-            workers.expect(f"a {order} 100 never", "done")
-            assert site.paid(recipe.store, [order]) == [110], f"the second try after `{point}` is lost"
-            workers.use_both_connections()
-            assert workers.connections() == opened, f"the pool has other connections after `{point}`"
+        lose_lock_at_each_point(stack, site, recipe, Workers(stack, site, recipe))
     left = [key for key in site.redis.scan_iter() if b"fencing" in key and key != b"fencing-token"]
     assert not left, f"counters pile up: {left}"
+
+
+def lose_lock_at_each_point(stack, site, recipe, workers):
+    end_lease = in_zookeeper(stack, site) if recipe.file.endswith(".java") else partial(end_lease_in_redis, site)
+    workers.use_both_connections()
+    opened = workers.connections()
+    assert opened, "the pool has no connection to the gate"
+    for point in page.points(recipe.file) * (5 if IS_LONG else 1):
+        [order] = site.new_orders(recipe.store, 1)
+        workers.expect(f"a {order} 1 {point}", "paused")
+        end_lease(order)
+        workers.expect(f"b {order} 10 never", "done")
+        workers.expect("resume", ".*NOTHELD.*" if point == "locked" else "refused")
+        assert site.paid(recipe.store, [order]) == [10], f"the worker that paused at `{point}` has written"
+        workers.expect(f"a {order} 100 never", "done")
+        assert site.paid(recipe.store, [order]) == [110], f"the second try after `{point}` is lost"
+        workers.use_both_connections()
+        assert workers.connections() == opened, f"the pool has other connections after `{point}`"
 
 
 class Workers:
@@ -135,6 +140,7 @@ def environment(site, scheme, port, client):
         # The libraries are compiled only once, and nothing is written beside the tests.
         "PYTHONPYCACHEPREFIX": str(PYTHON_PACKAGES / "compiled"),
         "DATABASE_URL": url,
+        "REDIS": f"127.0.0.1:{site.ports[6379]}",
         "ZOOKEEPER": f"127.0.0.1:{site.ports[servers.ZOOKEEPER]}",
         "REFUSAL": page.refusal(client),
     }
@@ -144,6 +150,8 @@ def command(site, recipe):
     name, kind = recipe.file.split(".")
     if kind == "py":
         return [sys.executable, HERE / "workers.py", name]
+    if kind == "go":
+        return [in_go.program()]
     if kind == "mjs":
         if not (site.folder / "node_modules").exists():
             (site.folder / "node_modules").symlink_to(NODE_MODULES)

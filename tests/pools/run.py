@@ -1,8 +1,9 @@
-"""Runs the recipes of docs/pools.md with their real libraries and servers, and a bank on each store.
+"""Runs the recipes of docs/pools.md and released/ with their real libraries and servers, and a bank on each store.
 
     FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/pools/run.py [NAME…]
 
 A name is that of a check or a store. The name `drivers` runs further drivers, which it installs with Go, Maven, npm and pip.
+The name `go` runs examples/go.
 `.ci/setup` installs what the checks need. If something is missing, the exit code
 is 77. FENCEGATE_LONG=1 makes the checks run longer, and FENCEGATE_SEED chooses other payments and pauses.
 """
@@ -34,15 +35,20 @@ def main():
         return SKIPPED
     sys.path.insert(0, str(programs.PYTHON_PACKAGES))
     sys.path.append(str(programs.HERE.with_name("clusters")))
+    # As in the workers, the libraries are compiled only once.
+    sys.pycache_prefix = str(programs.PYTHON_PACKAGES / "compiled")
+    sys.dont_write_bytecode = False
     import servers
 
     checks = choose(sys.argv[1:])
+    # A check that runs only by its name may first build its program.
+    seconds_max = 1800 if programs.IS_LONG or sys.argv[1:] else 180
     # The servers must end with this script.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("pools: ended by a signal"))
     signal.signal(signal.SIGALRM, give_up)
     with tempfile.TemporaryDirectory(prefix="pools-") as folder, ExitStack() as stack:
         site = servers.Site(stack, Path(folder), os.path.abspath(os.environ["FENCEGATE_BIN"]))
-        failed = sum(not passes(site, name, check, 1800 if programs.IS_LONG else 180) for name, check in checks.items())
+        failed = sum(not passes(site, name, check, seconds_max) for name, check in checks.items())
     print(f"{len(checks) - failed} checks passed, {failed} failed")
     return 1 if failed else 0
 
@@ -50,11 +56,13 @@ def main():
 def choose(names):
     import banks
     import drivers
+    import guarded
     import queues
     import recipes
 
     checks = [("numbers", "redis", recipes.check_numbers)]
     checks += [(name, recipe.store, partial(recipes.check, recipe=recipe)) for name, recipe in recipes.RECIPES.items()]
+    checks += [(name, recipe.store, partial(guarded.check, recipe=recipe)) for name, recipe in guarded.NODE.items()]
     for name in recipes.WITHOUT_GATE:
         recipe = recipes.RECIPES[name]
         checks.append((f"{name}-needs-gate", recipe.store, partial(recipes.check_needs_gate, recipe=recipe)))
@@ -67,6 +75,9 @@ def choose(names):
     checks.append(("postgres.js", "postgres", partial(drivers.check, name="postgres.js")))
     if names:
         checks += [(name, "drivers", partial(drivers.check, name=name)) for name in drivers.DRIVERS]
+        for name, recipe in guarded.GO.items():
+            checks.append((name, "go", partial(guarded.check, recipe=recipe)))
+            checks.append((f"{name}-needs-gate", "go", partial(recipes.check_needs_gate, recipe=recipe)))
     known = sorted({word for name, store, _ in checks for word in (name, store)})
     if unknown := [name for name in names if name not in known]:
         sys.exit(f"pools: unknown name {unknown[0]!r}. Use {', '.join(known)}")

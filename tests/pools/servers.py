@@ -18,6 +18,8 @@ from programs import JAVA, PROGRAMS
 # The ports that docs/pools.md names. Each stands for a free one.
 STORE_PORTS = {"postgres": 5432, "mysql": 3306, "redis": 6379}
 GATE_PORTS = {"postgres": 5433, "mysql": 3307, "redis": 6380}
+# Those of a second gate, which has `missing: pass`.
+PASSING_PORTS = {"postgres": 5434, "mysql": 3308}
 PGBOUNCER, ZOOKEEPER, ADMIN = 6432, 2181, 9090
 # PostgreSQL and pgbouncer refuse to run as root.
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": []} if os.geteuid() == 0 else {}
@@ -88,7 +90,7 @@ class Site:
         options = ["--no-defaults", f"--datadir={self.folder}/mysql", f"--tmpdir={self.folder}", "--innodb-log-file-size=4M"]
         self.run([PROGRAMS["mariadb-install-db"], *options, "--skip-test-db"])
         users = self.folder / "users.sql"
-        shop = "CREATE DATABASE shop;\nCREATE USER app IDENTIFIED BY 'secret';\nGRANT ALL ON shop.* TO app;\n"
+        shop = "CREATE DATABASE shop;\nCREATE USER app IDENTIFIED BY 'secret';\nGRANT ALL ON `shop%`.* TO app;\n"
         users.write_text(shop + page.gate_user("MariaDB").replace("; ", ";\n"))
         options += ["--bind-address=127.0.0.1", f"--port={self.ports[3306]}", f"--socket={self.folder}/mysql.socket"]
         options += ["--skip-name-resolve", f"--init-file={users}", "--innodb-flush-log-at-trx-commit=0"]
@@ -113,12 +115,21 @@ class Site:
         self.serve("pgbouncer", [PROGRAMS["pgbouncer"], "pgbouncer.ini"], lambda: self.knock(PGBOUNCER))
 
     def start_gate(self):
-        admin = f"127.0.0.1:{self.ports[ADMIN]}"
-        (self.folder / "fence.yaml").write_text(page.configuration(self.ports) + QUEUES + f'admin: {{ bind: "{admin}" }}\n')
+        self.serve_gate("gate", "fence.yaml", page.configuration(self.ports) + QUEUES, self.ports[ADMIN])
+
+    def start_passing_gate(self):
+        self.ports |= {usual: free_port(self.stack) for usual in PASSING_PORTS.values()}
+        ports = self.ports | {GATE_PORTS[store]: self.ports[usual] for store, usual in PASSING_PORTS.items()}
+        configuration = page.with_ports(page.PASSING, ports) + "store: { path: passing-marks }\n"
+        self.serve_gate("passing_gate", "passing.yaml", configuration, free_port(self.stack))
+
+    def serve_gate(self, name, file, configuration, admin_port):
+        admin = f"127.0.0.1:{admin_port}"
+        (self.folder / file).write_text(configuration + f'admin: {{ bind: "{admin}" }}\n')
         (self.folder / "gate.password").write_text("SECRET")
         web = build_opener(ProxyHandler({}))
-        command = [self.program, "serve", "-c", "fence.yaml"]
-        self.serve("gate", command, lambda: web.open(f"http://{admin}/readyz").close(), user={})
+        command = [self.program, "serve", "-c", file]
+        self.serve(name, command, lambda: web.open(f"http://{admin}/readyz").close(), user={})
 
     def serve(self, name, command, greet, stop=signal.SIGKILL, user=NOBODY):
         """Returns when `greet` has succeeded."""

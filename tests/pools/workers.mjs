@@ -15,15 +15,16 @@ globalThis.reach = async (point) => {
   }
 };
 
-const { pay } = await import(pathToFileURL(process.argv[2]).href);
+const { pay, pool } = await import(pathToFileURL(process.argv[2]).href);
 for await (const line of createInterface({ input: process.stdin })) {
   if (line === "resume") {
     resume();
     continue;
   }
-  const [, order, amount, point] = line.split(" ");
+  const [worker, order, amount, point] = line.split(" ");
   wanted = point;
-  pay(Number(order), Number(amount)).then(
+  const work = worker === "unlocked" ? pool.query(line.slice(worker.length)) : pay(Number(order), Number(amount));
+  work.then(
     () => console.log("done"),
     (error) => console.log(isRefusal(error) ? "refused" : `failed: ${JSON.stringify(String(error))}`),
   );

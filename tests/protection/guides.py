@@ -7,6 +7,7 @@ those for a lock-down.
 import json
 import os
 import re
+import shutil
 import signal
 import sys
 import textwrap
@@ -118,26 +119,40 @@ def pools():
     start(STORE, "redis-server")
     until(STORE, "redis-cli ping")
     orders = "CREATE TABLE orders (id serial, paid int); INSERT INTO orders VALUES (7, 0); ALTER TABLE orders OWNER TO app"
-    sh(STORE, f"{PSQL} shop", f"CREATE USER app PASSWORD 'secret'; {orders}")
+    sh(STORE, f"{PSQL} shop", f"CREATE USER app PASSWORD 'secret'; GRANT CREATE ON SCHEMA public TO app; {orders}")
     os.environ.update(PYTHONPATH=f"{sys.argv[2]}/pools-python")
 
     guide = Guide("docs/pools.md")
     sh(STORE, "cat > fence.yaml", guide.text("version: 1"))
     sh(STORE, f"{PSQL} shop", guide.text("CREATE USER gate").split("-- In MariaDB")[0])
     guide.run(STORE, "fencegate serve")
-    guide.save(STORE, "token.lua", "locks.py", "with_sqlalchemy.py", "totals.py")
-    guide.run(STORE, "export DATABASE_URL")
-    sh(STORE, f"{PSQL} shop", guide.text("CREATE USER web"))
+    guide.run(STORE, "fencegate guard")
+    guide.run(STORE, "fencegate verify")
+    guide.assert_all_used("sh", "sql", "yaml", "text")
+    assert (ROOT / "examples/fence.yaml").read_text().startswith(guide.text("version: 1"))
+    sh(STORE, f"fencegate guard postgres orders 'order/{{id}}' --remove | {PSQL} shop")
+    guide.save(STORE, "token.lua")
+    with_three_users(ROOT / "tests/pools/released")
+
+
+def with_three_users(released):
+    """The setup for pools that needs no guard."""
+    for name in ["locks.py", "with_sqlalchemy.py", "totals.py"]:
+        shutil.copy(released / name, DATA / "store")
+    configuration = (released / "fence.yaml").read_text().split("  - name: mysql")[0]
+    rules = "rules:\n" + textwrap.indent((released / "web-rule.yaml").read_text(), " " * 6)
+    said = sh(STORE, "cat > fence.yaml && fencegate reload 2>&1", configuration.replace("rules:\n", rules))
+    assert "one lock service" in said and "by a prefix" not in said, said
+    url = "postgresql+psycopg://app:secret@127.0.0.1:5433/shop"
+    sh(STORE, f"DATABASE_URL={url} python3 -c 'from with_sqlalchemy import pay; pay(7, 10)'")
+    sh(STORE, f"{PSQL} shop", (released / "users.sql").read_text())
     assert sh(STORE, "python3 totals.py") == "10\n"
-    psql = "psql postgres://{}:secret@127.0.0.1:{}/shop -c '{}' 2>&1".format
+    psql = 'psql postgres://{}:secret@127.0.0.1:{}/shop -c BEGIN -c "{}" 2>&1'.format
+    assert "stale-token" in sh(STORE, "! " + psql("app", 5433, "SET LOCAL fencegate.resource = 'order/7'; SET LOCAL fencegate.token = '1'"))
     assert "permission denied" in sh(STORE, "! " + psql("web", 5432, "UPDATE orders SET paid = 0"))
     assert "missing-token" in sh(STORE, "! " + psql("app", 5433, "UPDATE orders SET paid = 0"))
-    sh(STORE, psql("migrate", 5432, "ALTER TABLE orders ADD note text"))
-    rules = "rules:\n" + textwrap.indent(guide.text("name: web"), " " * 6)
-    said = sh(STORE, "cat > fence.yaml && fencegate reload 2>&1", guide.text("version: 1").replace("rules:\n", rules, 1))
-    assert "one lock service" in said and "by a prefix" not in said, said
-    sh(STORE, psql("web", 5433, "INSERT INTO orders DEFAULT VALUES"))
-    guide.assert_all_used("sh", "sql", "yaml", "text")
+    sh(STORE, psql("migrate", 5432, "ALTER TABLE orders ADD note text; COMMIT"))
+    sh(STORE, psql("web", 5433, "INSERT INTO orders DEFAULT VALUES; COMMIT"))
 
 
 def election():
