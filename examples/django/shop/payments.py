@@ -1,0 +1,45 @@
+"""Takes the locks. A transaction begins and ends inside its lock."""
+
+from concurrent.futures import ThreadPoolExecutor
+
+from django.conf import settings
+from django.db import close_old_connections
+from django.shortcuts import get_object_or_404
+from fencegate import Fences
+from fencegate.redis import RedisLocks
+from redis import Redis
+
+from . import ledger
+from .ledger import Receipt
+from .models import Order
+
+locks = Fences(RedisLocks(Redis.from_url(settings.REDIS_URL), timeout=30))
+executor = ThreadPoolExecutor(4)
+
+
+def pay(pk: int, amount: int) -> Receipt:
+    with locks.hold(f"order/{pk}"):
+        return ledger.add(pk, amount)
+
+
+def settle(pk: int, total: int) -> Receipt:
+    """Pays or refunds the difference to the total. `pay` takes the same lock again."""
+    with locks.hold(f"order/{pk}"):
+        return pay(pk, total - get_object_or_404(Order, pk=pk).paid)
+
+
+def charge(pk: int, amount: int) -> Receipt:
+    """Another thread writes, while this thread holds the lock."""
+
+    def task() -> Receipt:
+        # Django replaces broken connections only in the threads of requests.
+        close_old_connections()
+        return ledger.add(pk, amount)
+
+    with locks.hold(f"order/{pk}"):
+        return executor.submit(locks.carry(task)).result()
+
+
+def transfer(source: int, pk: int, amount: int) -> Receipt:
+    with locks.hold(f"order/{source}", f"order/{pk}"):
+        return ledger.move(source, pk, amount)

@@ -1,0 +1,2 @@
+CREATE TABLE orders (id bigint AUTO_INCREMENT PRIMARY KEY, paid bigint NOT NULL);
+INSERT INTO orders (paid) VALUES (5);
