@@ -1,0 +1,91 @@
+package io.fencegate;
+
+import org.hibernate.Hibernate;
+import org.hibernate.boot.Metadata;
+import org.hibernate.boot.spi.BootstrapContext;
+import org.hibernate.engine.spi.SessionFactoryImplementor;
+import org.hibernate.event.service.spi.EventListenerRegistry;
+import org.hibernate.event.spi.EventType;
+import org.hibernate.event.spi.MergeContext;
+import org.hibernate.event.spi.MergeEvent;
+import org.hibernate.event.spi.MergeEventListener;
+import org.hibernate.event.spi.PersistContext;
+import org.hibernate.event.spi.PersistEvent;
+import org.hibernate.event.spi.PersistEventListener;
+import org.hibernate.event.spi.PostInsertEvent;
+import org.hibernate.event.spi.PostInsertEventListener;
+import org.hibernate.integrator.spi.Integrator;
+import org.hibernate.persister.entity.EntityPersister;
+import org.hibernate.service.spi.SessionFactoryServiceContributor;
+import org.hibernate.service.spi.SessionFactoryServiceRegistry;
+import org.hibernate.service.spi.SessionFactoryServiceRegistryBuilder;
+
+/** Hibernate finds this class by itself. It is not for applications. */
+public final class HibernateHooks implements Integrator, SessionFactoryServiceContributor {
+    @Override
+    public void contribute(SessionFactoryServiceRegistryBuilder services) {
+        services.addInitiator(new OrmCache.Initiator());
+    }
+
+    @Override
+    public void integrate(Metadata metadata, BootstrapContext context, SessionFactoryImplementor factory) {
+        EventListenerRegistry events = factory.getServiceRegistry().requireService(EventListenerRegistry.class);
+        Writes writes = new Writes();
+        events.getEventListenerGroup(EventType.MERGE).prependListener(writes);
+        events.getEventListenerGroup(EventType.PERSIST).prependListener(writes);
+        events.getEventListenerGroup(EventType.POST_INSERT).prependListener(writes);
+        events.getEventListenerGroup(EventType.POST_LOAD).prependListener(event -> {
+            EntityOrigins.markRead(event.getEntity());
+            OrmSession.of(event.getSession());
+        });
+        // Session.update and Session.lock attach an old entity without a merge.
+        events.getEventListenerGroup(EventType.PRE_UPDATE).prependListener(event -> {
+            EntityOrigins.requireFresh(event.getEntity());
+            return false;
+        });
+        events.getEventListenerGroup(EventType.FLUSH).prependListener(event -> OrmSession.of(event.getSession()).requireUnchanged());
+        events.getEventListenerGroup(EventType.CLEAR).prependListener(event -> OrmSession.of(event.getSession()).forgetAll());
+    }
+
+    @Override
+    public void disintegrate(SessionFactoryImplementor factory, SessionFactoryServiceRegistry services) {
+        // The listeners end with their factory.
+    }
+
+    private static final class Writes implements MergeEventListener, PersistEventListener, PostInsertEventListener {
+        @Override
+        public void onMerge(MergeEvent event) {
+            OrmSession session = OrmSession.of(event.getSession());
+            if (Hibernate.isInitialized(event.getOriginal())) {
+                Object entity = Hibernate.unproxy(event.getOriginal());
+                EntityOrigins.requireFresh(entity);
+                session.acceptChanges(entity);
+            }
+        }
+
+        @Override
+        public void onMerge(MergeEvent event, MergeContext cascade) {
+            onMerge(event);
+        }
+
+        @Override
+        public void onPersist(PersistEvent event) {
+            OrmSession.of(event.getSession());
+        }
+
+        @Override
+        public void onPersist(PersistEvent event, PersistContext cascade) {
+            onPersist(event);
+        }
+
+        @Override
+        public void onPostInsert(PostInsertEvent event) {
+            EntityOrigins.markRead(event.getEntity());
+        }
+
+        @Override
+        public boolean requiresPostCommitHandling(EntityPersister persister) {
+            return false;
+        }
+    }
+}

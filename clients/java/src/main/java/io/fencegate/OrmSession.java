@@ -1,0 +1,135 @@
+package io.fencegate;
+
+import java.lang.ref.WeakReference;
+import java.util.ArrayList;
+import java.util.HashSet;
+import java.util.IdentityHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.WeakHashMap;
+import org.hibernate.BaseSessionEventListener;
+import org.hibernate.engine.spi.EntityEntry;
+import org.hibernate.engine.spi.SessionImplementor;
+import org.springframework.orm.jpa.EntityManagerHolder;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/**
+ * A Hibernate session that is open across the start of a call, as with open-in-view. The call detaches its entities.
+ * Hibernate would silently ignore later changes of them, so this class watches them for the rest of the session.
+ */
+final class OrmSession extends BaseSessionEventListener {
+    private static final long serialVersionUID = 1;
+    /** Only the session keeps its listener alive, because the listener refers to the session. */
+    private static final WeakIdentityMap<WeakReference<OrmSession>> ALL = new WeakIdentityMap<>();
+    /** The sessions that the application has opened itself. Spring knows the others, and may move them between threads. */
+    private static final ThreadLocal<Map<OrmSession, Boolean>> UNBOUND = ThreadLocal.withInitial(WeakHashMap::new);
+
+    private final transient SessionImplementor session;
+    private transient Map<Object, EntitySnapshot> detached = new IdentityHashMap<>();
+    private transient volatile Thread lastThread;
+
+    private OrmSession(SessionImplementor session) {
+        this.session = session;
+    }
+
+    /** Also notes that this thread uses the session. */
+    static OrmSession of(SessionImplementor session) {
+        WeakReference<OrmSession> known = ALL.get(session);
+        OrmSession watcher = known == null ? null : known.get();
+        if (watcher == null) {
+            watcher = new OrmSession(session);
+            session.getEventListenerManager().addListener(watcher);
+            ALL.put(session, new WeakReference<>(watcher));
+        }
+        if (watcher.lastThread != Thread.currentThread()) {
+            watcher.lastThread = Thread.currentThread();
+            if (!boundBySpring().contains(session)) {
+                UNBOUND.get().put(watcher, true);
+            }
+        }
+        return watcher;
+    }
+
+    static Set<OrmSession> ofThread() {
+        Set<OrmSession> unbound = UNBOUND.get().keySet();
+        unbound.removeIf(watcher -> watcher.lastThread != Thread.currentThread() || !watcher.session.isOpen());
+        Set<OrmSession> sessions = new HashSet<>(unbound);
+        boundBySpring().forEach(session -> sessions.add(of(session)));
+        return sessions;
+    }
+
+    void requireSaved() {
+        requireUnchanged();
+        if (session.isDirty()) {
+            throw new IllegalStateException(
+                "Hibernate's session has unsaved changes from before the lock. Save them first, or make them inside fences.with.");
+        }
+    }
+
+    void detachAll() {
+        Map<Object, EntitySnapshot> watched = detached;
+        for (Map.Entry<Object, EntityEntry> entry : session.getPersistenceContextInternal().reentrantSafeEntityEntries()) {
+            Object entity = entry.getKey();
+            EntityOrigins.markStale(entity);
+            if (entry.getValue().isModifiableEntity()) {
+                watched.put(entity, new EntitySnapshot(entry.getValue().getPersister(), entity));
+            }
+        }
+        session.clear();
+        detached = watched;
+    }
+
+    /** Throws if there was something to drop. A later flush would write it without the token. */
+    void dropUnsaved() {
+        try {
+            requireUnchanged();
+            if (session.isDirty()) {
+                throw new IllegalStateException("Hibernate's session had unsaved changes at the end of fences.with, "
+                    + "so they are not written. Make them in a transaction inside the call.");
+            }
+        } catch (RuntimeException error) {
+            session.clear();
+            throw error;
+        }
+    }
+
+    void requireUnchanged() {
+        detached.keySet().removeIf(session.getPersistenceContextInternal()::isEntryFor);
+        detached.forEach((entity, snapshot) -> {
+            if (!snapshot.matches(entity)) {
+                throw new IllegalStateException("This " + entity.getClass().getName()
+                    + " was loaded before the lock, so its change can't be saved. Load it again, and change the new object.");
+            }
+        });
+    }
+
+    /** A merge saves the changes so far. */
+    void acceptChanges(Object entity) {
+        detached.computeIfPresent(entity, (same, snapshot) -> new EntitySnapshot(snapshot.persister(), entity));
+    }
+
+    /** After the application's own {@code clear}, the entities would be detached without this library too. */
+    void forgetAll() {
+        detached = new IdentityHashMap<>();
+    }
+
+    @Override
+    public void end() {
+        ALL.remove(session);
+        UNBOUND.get().remove(this);
+    }
+
+    private static List<SessionImplementor> boundBySpring() {
+        List<SessionImplementor> sessions = new ArrayList<>();
+        if (Frameworks.SPRING_ORM) {
+            for (Object resource : TransactionSynchronizationManager.getResourceMap().values()) {
+                if (resource instanceof EntityManagerHolder holder && holder.getEntityManager().isOpen()
+                    && holder.getEntityManager().getDelegate() instanceof SessionImplementor session) {
+                    sessions.add(session);
+                }
+            }
+        }
+        return sessions;
+    }
+}

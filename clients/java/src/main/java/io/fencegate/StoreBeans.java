@@ -1,0 +1,115 @@
+package io.fencegate;
+
+import java.sql.Connection;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import javax.sql.DataSource;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.aop.framework.Advised;
+import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.beans.DirectFieldAccessor;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.boot.jdbc.metadata.DataSourcePoolMetadataProvider;
+import org.springframework.core.Ordered;
+import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
+import org.springframework.jdbc.datasource.DelegatingDataSource;
+import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
+
+/** Fences the application's DataSource beans, and the Redis connection factories that its settings name. */
+final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton, Ordered {
+    private final Settings settings;
+    private final BeanFactory beans;
+    private final Set<String> fenced = ConcurrentHashMap.newKeySet();
+
+    StoreBeans(Settings settings, BeanFactory beans) {
+        this.settings = settings;
+        this.beans = beans;
+    }
+
+    /** Spring makes ordered processors first. So this one also sees a pool that another processor needs. */
+    @Override
+    public int getOrder() {
+        return HIGHEST_PRECEDENCE;
+    }
+
+    @Override
+    public Object postProcessAfterInitialization(Object bean, String name) {
+        if (bean instanceof DataSource source && (settings.dataSources() == null || settings.dataSources().contains(name))) {
+            fenced.add(name);
+            return fence(source);
+        }
+        if (settings.redisConnectionFactories().contains(name) && bean instanceof LettuceConnectionFactory factory) {
+            fenced.add(name);
+            return FencedRedis.wrap(factory);
+        }
+        if (bean instanceof DataSourcePoolMetadataProvider provider) {
+            // For its metrics, Spring Boot reads a private field of the pool. That field is empty in a proxy.
+            return (DataSourcePoolMetadataProvider) source -> provider.getDataSourcePoolMetadata(pool(source));
+        }
+        return bean;
+    }
+
+    /** A misspelt name must not leave a store without tokens. */
+    @Override
+    public void afterSingletonsInstantiated() {
+        requireFenced(Objects.requireNonNullElse(settings.dataSources(), Set.of()), "data-sources", "DataSource");
+        requireFenced(settings.redisConnectionFactories(), "redis-connection-factories", "LettuceConnectionFactory");
+    }
+
+    private void requireFenced(Set<String> names, String setting, String type) {
+        for (String name : names) {
+            if (beans.containsBean(name)) {
+                // It may be lazy.
+                beans.getBean(name);
+            }
+            if (!fenced.contains(name)) {
+                throw new IllegalStateException("fencegate." + setting + " has " + name + ". Write the name of a " + type + " bean.");
+            }
+        }
+    }
+
+    private static DataSource fence(DataSource source) {
+        if (source instanceof FencedDataSource) {
+            return source;
+        }
+        if (Frameworks.SPRING_JDBC && source instanceof DelegatingDataSource outer && outer.getTargetDataSource() != null) {
+            fenceTargets(outer);
+            return source;
+        }
+        if (source instanceof Advised proxy && proxy.indexOf(Interceptor.INSTANCE) >= 0) {
+            return source;
+        }
+        // For `unwrap`, Spring itself returns the proxy in place of the pool.
+        return (DataSource) BeanProxies.intercept(source, Interceptor.INSTANCE);
+    }
+
+    /** Spring's wrappers delay or share connections, so only their targets see the real transactions. */
+    private static void fenceTargets(DelegatingDataSource outer) {
+        outer.setTargetDataSource(fence(outer.getTargetDataSource()));
+        if (outer instanceof LazyConnectionDataSourceProxy lazy
+            && new DirectFieldAccessor(lazy).getPropertyValue("readOnlyDataSource") instanceof DataSource readOnly) {
+            lazy.setReadOnlyDataSource(fence(readOnly));
+        }
+    }
+
+    private static DataSource pool(DataSource source) {
+        if (Frameworks.SPRING_JDBC && source instanceof DelegatingDataSource outer && outer.getTargetDataSource() != null) {
+            return pool(outer.getTargetDataSource());
+        }
+        return AopProxyUtils.getSingletonTarget(source) instanceof DataSource target ? pool(target) : source;
+    }
+
+    private enum Interceptor implements MethodInterceptor {
+        INSTANCE;
+
+        @Override
+        public Object invoke(MethodInvocation invocation) throws Throwable {
+            Object result = invocation.proceed();
+            return result instanceof Connection connection ? JdbcProxy.wrap(connection) : result;
+        }
+    }
+}

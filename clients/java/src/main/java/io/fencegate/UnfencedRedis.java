@@ -1,0 +1,31 @@
+package io.fencegate;
+
+import java.lang.reflect.Method;
+import java.util.Set;
+import org.springframework.dao.InvalidDataAccessApiUsageException;
+import org.springframework.data.redis.connection.RedisCommandsProvider;
+import org.springframework.data.redis.connection.RedisConnection;
+
+/** A connection that was taken outside a call, or one of its groups of commands. It refuses to work inside a call. */
+final class UnfencedRedis extends Forwarder {
+    private static final Set<String> HARMLESS = Set.of("close", "isClosed", "isQueueing", "isPipelined", "isSubscribed", "getSubscription");
+
+    private UnfencedRedis(Object target) {
+        super(target);
+    }
+
+    static RedisConnection wrap(RedisConnection connection) {
+        return new UnfencedRedis(connection).proxy(RedisConnection.class);
+    }
+
+    @Override
+    Object handle(Object proxy, Method method, Object[] arguments) throws Throwable {
+        if (Scope.call() != null && !HARMLESS.contains(method.getName())) {
+            throw new InvalidDataAccessApiUsageException("This Redis connection was taken before the lock, so it can't carry the token. "
+                + "Put fences.with around the callback, the pipeline or the MULTI.");
+        }
+        Object result = forward(method, arguments);
+        boolean isGroup = method.getDeclaringClass() == RedisCommandsProvider.class;
+        return isGroup ? new UnfencedRedis(result).proxy(method.getReturnType()) : result;
+    }
+}
