@@ -1,0 +1,175 @@
+"""The steps of one `with fences.hold(…)`, for threads and for asyncio."""
+
+import asyncio
+import time
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, ExitStack, contextmanager
+from threading import Lock
+from weakref import ref
+
+from ._calls import (
+    Block,
+    Call,
+    Store,
+    current_block,
+    current_runner,
+    enclosing_blocks,
+    stores,
+)
+from ._errors import CommitUnknownError, UsageError
+from ._locks import Locks, log, take, take_async, timed_out
+
+
+class Hold:
+    """A context manager for one use."""
+
+    def __init__(self, locks: Locks, names: list[str], wait: float) -> None:
+        self._locks = locks
+        self._names = names
+        self._wait = wait
+        self._is_used = False
+        self._turns: list[Lock] = []
+
+    def __enter__(self) -> None:
+        self._start()
+        with ExitStack() as stack:
+            stack.callback(self._give_turns)
+            while not self._try_turns():
+                time.sleep(_TURN_PAUSE_SECONDS)
+            for store in self._stores():
+                store.check()
+            tokens = {}
+            for name in self._new_names:
+                tokens[name] = stack.enter_context(take(self._locks, name, self._time_left()))
+            stack.enter_context(self._open_block(tokens))
+            self._stack = stack.pop_all()
+
+    async def __aenter__(self) -> None:
+        self._start()
+        async with AsyncExitStack() as stack:
+            stack.callback(self._give_turns)
+            while not self._try_turns():
+                await asyncio.sleep(_TURN_PAUSE_SECONDS)
+            for store in self._stores():
+                await store.check_async()
+            tokens = {}
+            for name in self._new_names:
+                tokens[name] = await stack.enter_async_context(take_async(self._locks, name, self._time_left()))
+            stack.enter_context(self._open_block(tokens))
+            self._async_stack = stack.pop_all()
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        outcome = _Outcome(self._call, error)
+        with self._stack:
+            for store in self._stores():
+                with outcome.collect():
+                    store.leave(self._call, outcome.has_failed())
+        outcome.report()
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        outcome = _Outcome(self._call, error)
+        async with self._async_stack:
+            for store in self._stores():
+                with outcome.collect():
+                    await store.leave_async(self._call, outcome.has_failed())
+        outcome.report()
+
+    def _start(self) -> None:
+        if self._is_used:
+            raise UsageError("the result of hold(…) serves one `with` block. Call hold(…) again")
+        self._is_used = True
+        self._deadline = time.monotonic() + self._wait
+
+    def _time_left(self) -> float:
+        return max(0, self._deadline - time.monotonic())
+
+    def _stores(self) -> list[Store]:
+        return stores if self._new_names else []
+
+    def _try_turns(self) -> bool:
+        """Takes the turns of all names that an outer block holds, or none. That block can end between two tries."""
+        self._parent = next((block for block in enclosing_blocks() if not block.has_ended), None)
+        turns = self._parent.turns if self._parent else {}
+        if self._parent:
+            self._parent.call.check()
+        self._new_names = [name for name in self._names if name not in turns]
+        for name in self._names:
+            if name not in turns:
+                continue
+            if not turns[name].acquire(blocking=False):
+                self._give_turns()
+                if not self._time_left():
+                    raise timed_out(name)
+                return False
+            self._turns.append(turns[name])
+        return True
+
+    def _give_turns(self) -> None:
+        while self._turns:
+            self._turns.pop().release()
+
+    @contextmanager
+    def _open_block(self, tokens: dict[str, int]) -> Iterator[None]:
+        block = self._new_block(tokens)
+        self._call = block.call
+        for store in stores:
+            if tokens:
+                store.enter(block.call)
+            elif block.parent and block.parent.runner != block.runner:
+                store.take_turn()
+        previous = current_block.get()
+        current_block.set(block)
+        try:
+            yield
+        finally:
+            block.has_ended = True
+            # An abandoned generator can be closed in the middle of another call, which must keep its tokens.
+            if block in enclosing_blocks():
+                current_block.set(previous)
+
+    def _new_block(self, tokens: dict[str, int]) -> Block:
+        turns = {name: Lock() for name in self._names}
+        runner = ref(current_runner())
+        parent = self._parent
+        if parent is None:
+            return Block(Call(tokens), None, runner, turns)
+        call = Call({**parent.call.tokens, **tokens}) if tokens else parent.call
+        return Block(call, parent, runner, parent.turns | turns)
+
+
+class _Outcome:
+    """Chooses a block's exception: first a cancellation, then the call's failure, the work's error, and a store's."""
+
+    def __init__(self, call: Call, work_error: BaseException | None) -> None:
+        self._call = call
+        self._work_error = work_error
+        self._store_error: Exception | None = None
+
+    def has_failed(self) -> bool:
+        return any(error is not None for error in (self._call.failure, self._work_error, self._store_error))
+
+    @contextmanager
+    def collect(self) -> Iterator[None]:
+        had_failed = self.has_failed()
+        try:
+            yield
+        except Exception as error:  # noqa: BLE001 (`report` raises it)
+            if had_failed:
+                log.warning("the rollback at the end of a failed call has failed too", exc_info=True)
+            else:
+                self._store_error = error
+
+    def report(self) -> None:
+        error = self._work_error
+        failure = self._call.failure
+        if failure is None:
+            if self._store_error is not None:
+                raise self._store_error
+        elif error is not None and not isinstance(error, Exception):
+            error.add_note(f"{type(failure).__name__}: {failure}")
+        # The unknown commit of an inner call must not become a refusal.
+        elif error is not failure and not isinstance(error, CommitUnknownError):
+            self._call.check()
+
+
+_TURN_PAUSE_SECONDS = 0.005

@@ -1,0 +1,118 @@
+"""Follows the transactions of Django's connections.
+
+`execute_wrapper` sees no commit, `callproc` or `copy`, and only one thread. So this wraps the backends' base class.
+"""
+
+import functools
+from typing import Any
+from weakref import WeakSet
+
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+
+from .._calls import Call, Store, stores, within
+from .._errors import UsageError
+from .._patch import Method, wrap
+from .._sql import left_open
+from ._cursors import CURE, close_if_broken, fenced_class, transactions
+
+
+@functools.cache
+def install() -> None:
+    unfenced = getattr(settings, "FENCEGATE_UNFENCED", [])
+    if isinstance(unfenced, str) or not set(unfenced) <= set(connections):
+        raise ImproperlyConfigured(f"FENCEGATE_UNFENCED must be a list of keys of DATABASES, not {unfenced!r}")
+    _unfenced.update(unfenced)
+    wrap(BaseDatabaseWrapper, "connect", _connect)
+    wrap(BaseDatabaseWrapper, "set_autocommit", _set_autocommit)
+    wrap(BaseDatabaseWrapper, "_prepare_cursor", _prepare_cursor)
+    wrap(BaseDatabaseWrapper, "_commit", _commit)
+    wrap(BaseDatabaseWrapper, "_rollback", _rollback)
+    stores.append(_Django())
+
+
+class _Django(Store):
+    def check(self) -> None:
+        if databases := _in_transaction():
+            raise UsageError(f"a new lock can't be taken inside a transaction of {databases[0].alias!r}. {CURE}")
+
+    def leave(self, call: Call, has_failed: bool) -> None:
+        databases = _in_transaction()
+        has_changes = any(db.in_atomic_block or transactions[db].has_written for db in databases)
+        for db in databases:
+            if db.in_atomic_block:
+                db.set_rollback(True)
+            elif has_failed or has_changes:
+                db.rollback()
+            else:
+                db.commit()
+        if has_changes and not has_failed:
+            raise left_open()
+
+    # The async ORM has its connections on another thread.
+    async def check_async(self) -> None:
+        if _without_autocommit:
+            await sync_to_async(self.check)()
+
+    async def leave_async(self, call: Call, has_failed: bool) -> None:
+        if _without_autocommit:
+            await sync_to_async(self.leave)(call, has_failed)
+
+
+def _in_transaction() -> list[BaseDatabaseWrapper]:
+    if not _without_autocommit:
+        return []
+    databases = [db for db in connections.all(initialized_only=True) if db.alias not in _unfenced]
+    return [db for db in databases if db.in_atomic_block or (db.connection is not None and db in transactions)]
+
+
+def _connect(connect: Method, db: BaseDatabaseWrapper) -> None:
+    """The opening queries belong to no call, and begin no transaction of the application."""
+    transactions.pop(db, None)
+    with within(None):
+        connect(db)
+    transactions.pop(db, None)
+
+
+def _set_autocommit(change: Method, db: BaseDatabaseWrapper, autocommit: bool, *args: Any, **kwargs: Any) -> None:
+    # Before the change, because it runs the `on_commit` hooks.
+    if autocommit and not db.in_atomic_block:
+        transactions.pop(db, None)
+    try:
+        change(db, autocommit, *args, **kwargs)
+    finally:
+        if db.autocommit:
+            _without_autocommit.discard(db)
+        else:
+            _without_autocommit.add(db)
+
+
+def _prepare_cursor(prepare: Method, db: BaseDatabaseWrapper, driver_cursor: object) -> Any:
+    cursor = prepare(db, driver_cursor)
+    if db.alias not in _unfenced:
+        cursor.__class__ = fenced_class(cursor.__class__)
+    return cursor
+
+
+def _commit(commit: Method, db: BaseDatabaseWrapper) -> None:
+    transaction = transactions.pop(db, None)
+    if transaction is None:
+        commit(db)
+        return
+    try:
+        transaction.commit(lambda: commit(db), db.rollback)
+    finally:
+        close_if_broken(db, transaction)
+
+
+def _rollback(rollback: Method, db: BaseDatabaseWrapper) -> None:
+    transactions.pop(db, None)
+    rollback(db)
+
+
+_unfenced: set[str] = set()
+# The connections of all threads. While this is empty, no transaction is open.
+_without_autocommit: WeakSet[BaseDatabaseWrapper] = WeakSet()
