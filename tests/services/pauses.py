@@ -42,7 +42,7 @@ class Payment(NamedTuple):
 
 def has_lost_lock(status, text):
     """Any other refusal is a fault, even if a second try succeeds."""
-    return status == REFUSED and re.search("stale-token|before it had a token", text)
+    return status == REFUSED and re.search("stale-token|before it (had a|got its) token", text)
 
 
 def check_steps(pair):
