@@ -1,0 +1,74 @@
+"""Starts the servers once, and runs the async tests on one event loop."""
+
+import asyncio
+import inspect
+import os
+import signal
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+from fencegate import Fences
+from fencegate.redis import RedisLocks
+from sqlalchemy.util import greenlet_spawn
+from world import Row, World
+
+LOOP = asyncio.new_event_loop()
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+signal.signal(signal.SIGALRM, lambda *_: pytest.exit("a test has taken more than 5 minutes", 1))
+os.environ |= {"no_proxy": "*", "AWS_EC2_METADATA_DISABLED": "true"}
+# Django takes psycopg if it can import it.
+if os.environ.get("DJANGO_DRIVER") == "psycopg2":
+    sys.modules["psycopg"] = None
+
+
+def pytest_runtest_setup():
+    signal.alarm(300)
+
+
+def pytest_pyfunc_call(pyfuncitem):
+    """A plain test can use an async driver too, in the way of SQLAlchemy's `run_sync`."""
+    test = pyfuncitem.obj
+    arguments = {name: pyfuncitem.funcargs[name] for name in inspect.signature(test).parameters}
+    if inspect.iscoroutinefunction(test):
+        LOOP.run_until_complete(test(**arguments))
+    elif getattr(pyfuncitem.funcargs.get("engines"), "is_async", False):
+        LOOP.run_until_complete(greenlet_spawn(test, **arguments))
+    else:
+        test(**arguments)
+    return True
+
+
+@pytest.fixture(scope="session")
+def loop():
+    return LOOP
+
+
+@pytest.fixture(scope="session")
+def world():
+    with tempfile.TemporaryDirectory(prefix="python-") as folder, ExitStack() as stack:
+        world = World(stack, Path(folder), os.path.abspath(os.environ["FENCEGATE_BIN"]))
+        world.need("redis", "postgres", "mysql", "guards", "gate")
+        yield world
+
+
+@pytest.fixture
+def fences(world):
+    return Fences(RedisLocks(world.redis, timeout=600), headers_only=True)
+
+
+@pytest.fixture
+def store():
+    return "redis"
+
+
+@pytest.fixture
+def row(world, store):
+    return Row(world, store)
+
+
+@pytest.fixture
+def other(world, store):
+    return Row(world, store)
