@@ -28,6 +28,11 @@ class KazooLocks:
             is_taken = lock.acquire(timeout=wait) if wait else lock.acquire(blocking=False)
         except LockTimeout:
             is_taken = False
+        except BaseException:
+            # After an error that isn't its own, as from a signal, kazoo would leave its node until the session ends.
+            with releasing(name):
+                lock._best_effort_cleanup()
+            raise
         if not is_taken:
             raise timed_out(name)
         try:
