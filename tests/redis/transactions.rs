@@ -281,3 +281,55 @@ fn threads_share_a_client_of_redis_py() {
     said.is_fine();
     assert_eq!(said.out.trim(), "fine");
 }
+
+#[test]
+fn exec_repeats_the_first_refusal_of_its_transaction() {
+    let (_server, gate) = start();
+    let client = &mut Client::of(gate.port);
+    run(client, "MULTI; FENCE 34; SET orders:1 a; EXEC");
+    let aborted = "-EXECABORT Transaction discarded because of previous errors.";
+    for (commands, reason) in [
+        (
+            "FENCE 33; GET orders:1; SET other 1",
+            "stale token 33 < 34 resource=orders/1",
+        ),
+        ("SET orders:1 b", "missing token"),
+        ("FENCE x; SET orders:1 b", "malformed token"),
+    ] {
+        run(client, &format!("MULTI; {commands}"));
+        says(&client.ask("EXEC"), &[&format!("{aborted} FENCED {reason}")]);
+    }
+    assert!(run(client, "MULTI; FENCE; EXEC").ends_with(aborted));
+}
+
+#[test]
+fn enforced_fence_fails_where_the_gate_only_observes() {
+    let observing = JOBS.replace("name: jobs", "name: jobs, mode: observe");
+    let (server, gate) = start_with(setup(&format!("{ORDERS}{observing}")));
+    let client = &mut Client::of(gate.port);
+    assert!(run(client, "MULTI; FENCE ENFORCED 34 LOCK a; SET orders:1 a; EXEC").ends_with("[+OK +OK]"));
+    says(
+        &run(client, "MULTI; fence enforced 33; GET orders:1; EXEC"),
+        &["stale token"],
+    );
+    let refused = &["-FENCED not allowed", "mode: enforce", "-EXECABORT"];
+    says(
+        &run(client, "MULTI; FENCE ENFORCED 34; SET jobs:1 a; EXEC"),
+        refused,
+    );
+    says(
+        &client.ask("FENCE ENFORCED 34"),
+        &["-FENCED not allowed", "after MULTI"],
+    );
+    assert_eq!(server.client().ask("GET jobs:1"), "nil");
+    assert!(run(client, "MULTI; FENCE 34; SET jobs:1 a; EXEC").ends_with("[+OK +OK]"));
+
+    let (_server, gate) = start_with(setup(&observing));
+    says(
+        &run(
+            &mut Client::of(gate.port),
+            "MULTI; FENCE ENFORCED 34; GET other; EXEC",
+        ),
+        refused,
+    );
+}

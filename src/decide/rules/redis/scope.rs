@@ -92,6 +92,11 @@ impl RedisRules {
         self.fencing().any(takes) || self.fencing().next().is_none()
     }
 
+    /// Whether any rule refuses stale tokens.
+    pub(crate) fn enforces_some_fence(&self) -> bool {
+        self.fencing().any(|rule| rule.enforces())
+    }
+
     fn fencing(&self) -> impl Iterator<Item = &RedisRule> {
         self.samples().filter(|rule| !rule.fences.is_empty())
     }

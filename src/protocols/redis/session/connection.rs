@@ -123,7 +123,7 @@ async fn decide_exec<'a>(relay: &mut Relay<'a>, judge: &mut Judge, behind: &[u8]
         return Err(NotSent::Error("ERR EXEC without MULTI".into()));
     };
     let answer = match transaction.take() {
-        None => b"-EXECABORT Transaction discarded because of previous errors.\r\n".to_vec(),
+        None => transaction.abort_error(),
         Some(queued) => {
             match judge.admit_transaction(relay, &queued, behind).await {
                 Ok((flight, resources)) => return Ok(Decision::Send(ReplyKind::Exec, flight, resources)),

@@ -1,4 +1,5 @@
 //! The command `FENCE`, which the gate answers itself: `FENCE token`, with labels behind it, or `FENCE TOKENS list`.
+//! In a transaction, `ENFORCED` may stand before either.
 
 use super::client::Transaction;
 use super::decision::{Decided, Decision, NotSent};
@@ -49,6 +50,13 @@ pub(super) fn decide<'a>(relay: &mut Relay<'a>, arguments: &[&[u8]]) -> Decided<
 }
 
 fn present(relay: &mut Relay<'_>, arguments: &[&[u8]]) -> Result<(), NotSent> {
+    let arguments = match arguments {
+        [first, rest @ ..] if first.eq_ignore_ascii_case(b"enforced") => {
+            require_enforcing(relay)?;
+            rest
+        }
+        _ => arguments,
+    };
     let rules = relay.env.rules();
     let transaction = relay.profile.transaction.as_ref();
     let place = transaction.map_or(Place::Outside, Transaction::place);
@@ -80,6 +88,17 @@ fn present(relay: &mut Relay<'_>, arguments: &[&[u8]]) -> Result<(), NotSent> {
     })
 }
 
+fn require_enforcing(relay: &mut Relay<'_>) -> Result<(), NotSent> {
+    let Some(transaction) = &mut relay.profile.transaction else {
+        return Err(ErrorReply::new(Reason::NotAllowed, "send FENCE ENFORCED right after MULTI").into());
+    };
+    transaction.needs_enforcing = true;
+    match relay.env.rules().enforces_some_fence() {
+        true => Ok(()),
+        false => Err(ErrorReply::new(Reason::NotAllowed, NOT_ENFORCED).into()),
+    }
+}
+
 /// The error for a malformed token of the connection.
 pub(super) fn refuse_token(
     relay: &mut Relay<'_>,
@@ -104,6 +123,8 @@ fn why_unread(text: &[u8], unread: Unread) -> String {
     }
 }
 
+pub(super) const NOT_ENFORCED: &str =
+    "FENCE ENFORCED needs a rule that refuses stale tokens; set mode: enforce";
 const WRONG_COUNT: &str = "ERR wrong number of arguments for 'fence' command";
 const WRONG_WORDS: &str = "ERR syntax error; write FENCE token [LOCK name] [HOLDER text], or FENCE TOKENS name=token,name=token [HOLDER text]";
 const TOO_OFTEN: &str = "the transaction has FENCE more than 100000 times; split it";

@@ -12,6 +12,7 @@ use super::backend::{find_keys, reach};
 use super::client::Transaction;
 use super::decision::{Decided, Decision, NotSent};
 use super::env::Env;
+use super::fence::NOT_ENFORCED;
 use super::last::{Pop, is_built_in};
 use super::login::check_login;
 use super::pending::ReplyKind;
@@ -172,6 +173,9 @@ impl Judge {
             }
         }
         if let Some(transaction) = &mut relay.profile.transaction {
+            if transaction.needs_enforcing && claims.is_observed() {
+                return Err(ErrorReply::new(Reason::NotAllowed, NOT_ENFORCED).into());
+            }
             transaction.writes_by_lock |= write && relay.profile.identity.names_a_lock();
             let added = transaction.add(claims, write);
             added.map_err(|objection| objected(objection, &transaction.claims, command))?;

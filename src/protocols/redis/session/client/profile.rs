@@ -33,6 +33,10 @@ pub struct Profile {
 pub struct Transaction {
     /// A command was refused, or `EXEC` was tried already, so the transaction must not be executed.
     aborted: bool,
+    /// The gate's first refusal of a command, as the client got it.
+    first_refusal: Option<Box<[u8]>>,
+    /// It has sent `FENCE ENFORCED`, so no rule that only observes may take one of its commands.
+    pub needs_enforcing: bool,
     /// The claims of the commands, each with the token that the connection had then.
     pub claims: Claims,
     /// One of the commands with claims may change something.
@@ -127,6 +131,21 @@ impl Transaction {
         self.aborted = true;
     }
 
+    /// The gate has answered a command with this error.
+    pub fn refuse(&mut self, error: &[u8]) {
+        self.abort();
+        self.first_refusal.get_or_insert_with(|| error.into());
+    }
+
+    /// The answer to the `EXEC` of an aborted transaction. Some clients show only this error, so it has the reason.
+    pub fn abort_error(&self) -> Vec<u8> {
+        let start = &b"-EXECABORT Transaction discarded because of previous errors."[..];
+        match self.first_refusal.as_deref() {
+            Some([b'-', line @ ..]) => [start, b" ", line].concat(),
+            _ => [start, b"\r\n"].concat(),
+        }
+    }
+
     /// A command goes to the server, which queues it.
     pub fn note_command(&mut self) {
         self.has_commands = true;
@@ -157,6 +176,7 @@ impl Transaction {
         let mut queued = std::mem::take(self);
         // The reply to `EXEC` needs them.
         std::mem::swap(&mut self.own_elements, &mut queued.own_elements);
+        self.first_refusal = queued.first_refusal.take();
         self.aborted = true;
         (!queued.aborted).then_some(queued)
     }

@@ -196,8 +196,11 @@ impl<'a> Relay<'a> {
 
     /// Refuses the next command. That aborts a transaction.
     pub fn refuse(&mut self, error: &ErrorReply) {
-        self.profile.abort_transaction();
-        self.answer(self.env.refuse(error, &self.profile));
+        let answer = self.env.refuse(error, &self.profile);
+        if let Some(transaction) = &mut self.profile.transaction {
+            transaction.refuse(&answer);
+        }
+        self.answer(answer);
         // An `ASKING` before the refused command must not count for the next one.
         let asking_ends = self.server.state.asking_at.take().map(|at| at + ASKING_BYTES);
         if asking_ends == Some(self.server.end()) && self.profile.transaction.is_none() {
