@@ -1,5 +1,5 @@
-//! Warnings about requests that pass, although their clients expect a fence. Each configuration of a listener
-//! has its own, so a reload clears them.
+//! Warnings about requests that pass, although something is wrong with their tokens. Each configuration of a
+//! listener has its own, so a reload clears them.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -94,6 +94,11 @@ impl Warnings {
         }
     }
 
+    /// Warns of a token that has raised a mark, and that a floor would refuse later.
+    pub(crate) fn unordered_token(&self, subject: String, client: IpAddr) {
+        self.warn(UNORDERED, Miss::without_rule(subject), client);
+    }
+
     pub(crate) fn all(&self) -> Vec<Warning> {
         self.kept.lock().clone()
     }
@@ -153,6 +158,12 @@ const UNCOMPARED: [&str; 3] = [
     "uncompared-token",
     "a write with a token passed without a fence",
     "a stale holder can write there; correct the rule, or add one with mode: observe if this data needs no fence",
+];
+const UNORDERED: [&str; 3] = [
+    "unordered-tokens",
+    "tokens don't seem to grow across locks, so a floor will refuse new holders once forget_after has passed",
+    "if each lock counts by itself, as RFencedLock does, remove forget_after, or take the tokens of hold or of fencegate's \
+     libraries; if locks are held long, raise forget_after",
 ];
 const WITHOUT_S3: [&str; 3] = [
     "s3-without-key",

@@ -6,19 +6,13 @@ use serde_json::Value;
 
 use crate::databases::database::{Database, insert};
 use crate::harness::gate::sessions::{self, Backend, Manners};
-use crate::harness::gate::{Conn, Gate, Setup, ask, put, start_with};
+use crate::harness::gate::{Gate, Setup, ask, put, start_with, warnings};
 use crate::harness::redis;
 
 for_both!(a_misspelt_database_is_reported);
 
 const PASS: &str = "unmatched: { writes: pass }";
 const UNCOMPARED: &str = "a write with a token passed without a fence";
-
-fn warnings(gate: &Gate) -> Vec<Value> {
-    let request = "GET /api/v1/status HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n";
-    let status = Conn::open(gate.admin).send(request).reply().is(200, "").json();
-    status["warnings"].as_array().cloned().unwrap_or_default()
-}
 
 fn counted(gate: &Gate) -> f64 {
     gate.metric("fencegate_uncompared_writes_total", &[])

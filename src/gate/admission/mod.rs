@@ -23,9 +23,9 @@ use crate::decide::rules::verdict::{Claims, Merged, Observer, Verdict};
 use crate::decide::rules::{Missing, Mode, RuleTerms, Scratch};
 use crate::marks::keeper::{Access, Admission, Admitted, Ask, Begun, Flight, Keeper, Refused, WaitLimit};
 use crate::net::Alarm;
-use crate::observe::Decisions;
 use crate::observe::events::Actor;
 use crate::observe::statement::Stated;
+use crate::observe::{Decisions, Warnings};
 
 /// What a request presents, for each of its resources.
 pub type Asks<'a> = SmallVec<[Ask<'a>; 2]>;
@@ -227,6 +227,7 @@ async fn compare<'k>(
             write: entrance.write,
             by: entrance.by,
             stated: entrance.stated,
+            warnings: &entrance.decisions.warnings,
         };
         let waiting = applicant.wait(keeper, asks, access, drain_timeout, alarm, left);
         let admitted = waiting.await?;
@@ -279,6 +280,7 @@ pub(crate) struct Applicant<'a> {
     pub(crate) write: bool,
     pub(crate) by: Actor,
     pub(crate) stated: &'a Stated,
+    pub(crate) warnings: &'a Warnings,
 }
 
 impl<'a> Applicant<'a> {
@@ -293,7 +295,7 @@ impl<'a> Applicant<'a> {
         left: impl Future<Output = ()>,
     ) -> impl Future<Output = Result<Admitted<'k>, Refusal>> {
         let admission = keeper.admit(asks, self.wait_limit, self.write, self.by);
-        let admission = admission.described(self.stated, access);
+        let admission = admission.described(self.stated, access).warning_to(self.warnings);
         wait(keeper, admission, asks, drain_timeout, alarm, left)
     }
 
@@ -305,7 +307,7 @@ impl<'a> Applicant<'a> {
         access: impl Fn(usize) -> Access,
     ) -> Option<Begun> {
         let admission = keeper.admit(asks, self.wait_limit, self.write, self.by);
-        let mut admission = admission.described(self.stated, access);
+        let mut admission = admission.described(self.stated, access).warning_to(self.warnings);
         let _goes_on = admission.poll(&mut Context::from_waker(Waker::noop()));
         admission.begun()
     }

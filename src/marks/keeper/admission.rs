@@ -20,7 +20,8 @@ use super::ownership::LapseWaiter;
 use super::raises::{Access, Source};
 use super::{Deferred, Fence, Keeper};
 use crate::base::Moment;
-use crate::decide::fence::{self, Arrival, Comparison, Effects, Party, Step};
+use crate::decide::fence::{self, Arrival, Claim, Comparison, Effects, Party, Step};
+use crate::observe::Warnings;
 use crate::observe::events::Actor;
 use crate::observe::statement::{Stated, Statement};
 
@@ -86,6 +87,7 @@ impl Keeper {
             write,
             by,
             statement: None,
+            warnings: None,
         }
     }
 
@@ -129,6 +131,7 @@ pub struct Admission<'k, 'a> {
     write: bool,
     by: Actor,
     statement: Option<Arc<Statement>>,
+    warnings: Option<&'a Warnings>,
 }
 
 #[derive(Debug)]
@@ -150,7 +153,13 @@ enum Early {
     Unconfirmed(Vec<usize>),
 }
 
-impl<'k> Admission<'k, '_> {
+impl<'k, 'a> Admission<'k, 'a> {
+    /// Says where a warning about the request's tokens goes.
+    pub(crate) fn warning_to(mut self, warnings: &'a Warnings) -> Self {
+        self.warnings = Some(warnings);
+        self
+    }
+
     /// Adds what a raise remembers of the request: the client's statement, and for each ask what the request
     /// does with its resource.
     pub(crate) fn described(mut self, stated: &Stated, access: impl Fn(usize) -> Access) -> Self {
@@ -196,6 +205,7 @@ impl<'k> Admission<'k, '_> {
             if let Some(source) = deferred.raised.take() {
                 self.keeper.raises.remember(wait.fence.key(), source);
                 self.keeper.issuers.note_raise(self.asks[wait.index].name);
+                self.check_order(&self.asks[wait.index]);
             }
             if let Some((token, source)) = &deferred.occupied {
                 self.keeper
@@ -226,7 +236,27 @@ impl<'k> Admission<'k, '_> {
         }))
     }
 
+    /// The request has raised the mark of this ask.
+    fn check_order(&self, ask: &Ask<'_>) {
+        if let (Some(warnings), Actor::Client(client), Claim::Token(token)) =
+            (self.warnings, self.by, ask.claim)
+            && let Some(earlier) = self.keeper.token_order.note_raise(ask)
+        {
+            let [token, earlier] = [token, earlier].map(|token| ask.format.show(token));
+            warnings.unordered_token(
+                format!("{} with token {token}, after token {earlier}", ask.name),
+                client,
+            );
+        }
+    }
+
     fn admitted(&mut self) -> Admitted<'k> {
+        if let [ask] = self.asks
+            && !self.raised
+            && self.joins.has_raised()
+        {
+            self.check_order(ask);
+        }
         self.leave();
         self.waits.sort_by_key(|wait| wait.index);
         let fence_refs = self

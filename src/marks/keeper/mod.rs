@@ -32,6 +32,7 @@ mod session_watch;
 mod sessions;
 mod sweeper;
 mod timer;
+mod token_order;
 mod work;
 
 use std::sync::Arc;
@@ -66,6 +67,7 @@ pub use self::session_watch::SessionWatch;
 pub(crate) use self::sessions::Recorded;
 use self::sweeper::Sweeper;
 use self::timer::Timer;
+use self::token_order::TokenOrder;
 use self::work::WorkCounter;
 pub(crate) use self::work::{Busy, Work};
 use crate::base::{Clock, Reason, Token};
@@ -84,6 +86,7 @@ pub struct Keeper {
     pub(crate) fences: Fences,
     floor_writer: FloorWriter,
     sweeper: Arc<Sweeper>,
+    token_order: TokenOrder,
     ledger: Arc<dyn Ledger>,
     pub(crate) ownership: Ownership,
     metrics: Arc<Metrics>,
@@ -125,6 +128,7 @@ impl Keeper {
             ownership: Ownership::new(&ledger),
             raises: RaiseLog::new(Arc::clone(&metrics)),
             sweeper: Arc::default(),
+            token_order: TokenOrder::default(),
             in_use,
             ledger,
             metrics,

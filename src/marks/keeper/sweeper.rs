@@ -52,6 +52,7 @@ impl Sweeper {
 
     /// From now on marks go by these rules. If they differ from those before, the time of all marks begins again.
     pub(super) fn forget_by(self: &Arc<Self>, keeper: &Arc<Keeper>, rules: &Arc<Forgetting>) {
+        keeper.token_order.set_rules(rules);
         if let Presence::Shared(crew) = keeper.ledger.footprint().presence {
             keeper.fences.brief.set_rules(rules);
             // Only the store knows whether another gate uses a mark.

@@ -62,9 +62,9 @@ pub(super) fn warnings(gates: &Gates) -> Value {
     for (listener, gate) in gates {
         let kept = gate
             .rule_counters()
-            .last()
-            .map(|(_, counters)| counters.warnings.all());
-        all.extend(kept.into_iter().flatten().map(|warning| {
+            .into_iter()
+            .flat_map(|(_, counters)| counters.warnings.all());
+        all.extend(kept.map(|warning| {
             json!({
                 "listener": &*listener.name,
                 "kind": warning.kind,

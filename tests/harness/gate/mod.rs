@@ -63,6 +63,13 @@ pub fn fences(gate: &Gate) -> Vec<serde_json::Value> {
     json["fences"].as_array().unwrap().clone()
 }
 
+/// The warnings about requests, as the admin address shows them.
+pub fn warnings(gate: &Gate) -> Vec<serde_json::Value> {
+    let request = "GET /api/v1/status HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n";
+    let status = Conn::open(gate.admin).send(request).reply().is(200, "").json();
+    status["warnings"].as_array().cloned().unwrap_or_default()
+}
+
 /// The number of requests that wait at all fences together.
 pub fn waiting(gate: &Gate) -> u64 {
     let waiting = |fence: &serde_json::Value| fence["waiting"].as_u64().unwrap();

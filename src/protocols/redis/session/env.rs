@@ -74,6 +74,7 @@ impl<'a> Env<'a> {
             write,
             by: Actor::Client(self.peer.ip),
             stated,
+            warnings: &self.gate.decisions(None).warnings,
         }
     }
 

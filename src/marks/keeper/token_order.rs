@@ -1,0 +1,130 @@
+//! Notices tokens that don't grow across locks, while no floor refuses them yet. It only warns.
+//!
+//! The holders of different locks come in any order, so a lower token alone shows nothing. It counts if it begins a
+//! counter, or if a higher one came a good part of `forget_after` ago.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwap;
+use parking_lot::Mutex;
+
+use super::ask::Ask;
+use crate::base::{Token, TokenFormat};
+use crate::decide::fence::Claim;
+use crate::decide::rules::{Forgetting, NamePattern};
+
+/// The raises below each floor that the present rules can make.
+#[derive(Debug, Default)]
+pub(super) struct TokenOrder {
+    rules: ArcSwap<Forgetting>,
+    floors: Mutex<Vec<(NamePattern, TokenFormat, History)>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct History {
+    highest: Seen,
+    /// An earlier `highest`, which becomes `old` when its time has passed.
+    ageing: Seen,
+    /// No holder should still have a token below this one.
+    old: Token,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Seen {
+    token: Token,
+    at: Instant,
+}
+
+impl TokenOrder {
+    pub(super) fn set_rules(&self, rules: &Arc<Forgetting>) {
+        self.rules.store(Arc::clone(rules));
+        self.floors.lock().clear();
+    }
+
+    /// A client has raised a mark. Returns an earlier token that its token should have exceeded.
+    pub(super) fn note_raise(&self, ask: &Ask<'_>) -> Option<Token> {
+        let Claim::Token(token) = ask.claim else {
+            return None;
+        };
+        let rules = self.rules.load();
+        let fate = rules.fate(ask.name, ask.format)?;
+        let seen = Seen {
+            token,
+            at: Instant::now(),
+        };
+        let mut floors = self.floors.lock();
+        let mut all = floors.iter_mut();
+        let Some((.., history)) =
+            all.find(|(pattern, format, _)| pattern == fate.pattern && *format == fate.format)
+        else {
+            floors.push((fate.pattern.clone(), fate.format, History::new(seen)));
+            return None;
+        };
+        history.note(seen, fate.after / 4)
+    }
+}
+
+impl History {
+    fn new(first: Seen) -> History {
+        History {
+            highest: first,
+            ageing: first,
+            old: Token(0),
+        }
+    }
+
+    fn note(&mut self, seen: Seen, old_after: Duration) -> Option<Token> {
+        let is_old = |earlier: Seen| seen.at.duration_since(earlier.at) >= old_after;
+        if let Some(earlier) = [self.highest, self.ageing]
+            .into_iter()
+            .find(|earlier| is_old(*earlier))
+        {
+            self.old = earlier.token;
+            self.ageing = self.highest;
+        }
+        let highest = self.highest.token;
+        if seen.token > highest {
+            self.highest = seen;
+            return None;
+        }
+        if seen.token >= self.old && seen.token > FIRST_OF_A_COUNTER {
+            return None;
+        }
+        // Tokens that went back once, as after a restore, get one warning.
+        *self = History::new(seen);
+        Some(highest)
+    }
+}
+
+const FIRST_OF_A_COUNTER: Token = Token(1);
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, History, Instant, Seen, Token};
+
+    /// The tokens that get a warning. Each comes at its minute.
+    fn warned(raises: &[(u64, u128)]) -> Vec<u128> {
+        let start = Instant::now();
+        let mut all = raises.iter().map(|&(minute, token)| Seen {
+            token: Token(token),
+            at: start + Duration::from_mins(minute),
+        });
+        let mut history = History::new(all.next().unwrap());
+        let warned = all.filter(|seen| history.note(*seen, Duration::from_mins(15)).is_some());
+        warned.map(|seen| seen.token.0).collect()
+    }
+
+    #[test]
+    fn holders_may_overtake_each_other() {
+        assert!(warned(&[(0, 1), (0, 9), (0, 7), (14, 8), (20, 30), (21, 20), (99, 30)]).is_empty());
+    }
+
+    #[test]
+    fn counters_of_single_locks_are_noticed() {
+        assert_eq!(warned(&[(0, 1), (0, 1)]), [1]);
+        assert_eq!(warned(&[(0, 5), (1, 40), (16, 6), (17, 7)]), [6]);
+        // A busy lock keeps the highest token young.
+        assert_eq!(warned(&[(0, 5), (10, 40), (20, 41), (30, 42), (31, 6)]), [6]);
+    }
+}
