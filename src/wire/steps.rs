@@ -163,13 +163,17 @@ pub(super) fn each_statement(
 ) -> Option<&[u8]> {
     let (mut unknown, mut rest, mut end) = (sql, sql, &b"\n;"[..]);
     let mut items = Vec::new();
+    let mut items_max = ITEMS_MAX;
     while !end.is_empty() {
         // Without a lexeme, the text ends inside a string or a comment.
         let Some(item) = next(&mut rest).or_else(|| next(&mut end)) else {
             return Some(unknown);
         };
         if !item.is(";") {
-            if items.len() == ITEMS_MAX || items.is_empty() && item.is_any(&WRITES) {
+            if item.is("union") {
+                items_max = UNION_ITEMS_MAX;
+            }
+            if items.len() == items_max || items.is_empty() && item.is_any(&WRITES) {
                 return Some(unknown);
             }
             items.push(item);
@@ -251,6 +255,8 @@ fn without_alias(items: &[Item]) -> &[Item] {
 
 /// A statement with more lexemes is work.
 const ITEMS_MAX: usize = 500;
+/// The same after a `UNION`. It is enough for the query that describes 1,000 sequences.
+const UNION_ITEMS_MAX: usize = 20_000;
 /// A statement that begins with one of these is not read any further.
 const WRITES: [&str; 6] = ["insert", "update", "delete", "replace", "merge", "copy"];
 /// A message of up to this length is read whole before the server gets a part of it.

@@ -19,3 +19,5 @@ UNLOCK TABLES
 SELECT WORD FROM INFORMATION_SCHEMA.KEYWORDS WHERE RESERVED = 1 ORDER BY WORD
 -- Django
 SELECT VERSION(), @@sql_mode, @@default_storage_engine, @@sql_auto_is_null, @@lower_case_table_names, CONVERT_TZ(?, ?, ?) IS NOT NULL
+-- Hibernate
+SELECT table_name FROM information_schema.TABLES WHERE table_schema = DATABASE() AND table_type = 'SEQUENCE'

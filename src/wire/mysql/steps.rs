@@ -69,6 +69,7 @@ fn items(mut lexer: Lexer) -> impl FnMut(&mut &[u8]) -> Option<Item> {
 }
 
 fn statement(items: &[Item], more: &Listed) -> Option<Vec<Step>> {
+    let items = without_limits(items).unwrap_or(items);
     let (verb, mut rest) = items.split_first()?;
     let known = match &verb.text[..] {
         _ if verb.kind != Kind::Word => None,
@@ -82,12 +83,44 @@ fn statement(items: &[Item], more: &Listed) -> Option<Vec<Step>> {
         b"savepoint" | b"release" => Some(vec![Step::Setting]),
         b"show" => is_plain(rest).then(Vec::new),
         b"set" => variables(rest).or_else(|| sets_session(rest).then(|| vec![Step::Setting])),
+        // A driver's timeout. `KILL CONNECTION` is work, because the gate would not learn when the statement has ended.
+        b"kill" => matches!(rest, [what, id] if what.is("query") && id.kind == Kind::Number).then(Vec::new),
+        b"select" if describes_sequences(items) => Some(vec![Step::Read]),
         b"select" => reads_settings(rest).then(Vec::new),
         _ => None,
     };
     known
         .or_else(|| HARMLESS.has(items).then(Vec::new))
         .or_else(|| more.has(items).then(|| vec![Step::Read]))
+}
+
+/// The statement behind `SET STATEMENT max_statement_time = 2 FOR`, which MariaDB's drivers send for a timeout.
+fn without_limits(mut rest: &[Item]) -> Option<&[Item]> {
+    let take_number = |rest: &mut &[Item]| {
+        rest.split_off_first()
+            .is_some_and(|item| item.kind == Kind::Number)
+    };
+    eat(&mut rest, &["set", "statement"]).then_some(())?;
+    loop {
+        let is_limit = rest
+            .split_off_first()?
+            .is_any(&["max_statement_time", "sql_select_limit"])
+            && eat(&mut rest, &["="])
+            && take_number(&mut rest)
+            && (!eat(&mut rest, &["."]) || take_number(&mut rest));
+        is_limit.then_some(())?;
+        if !eat(&mut rest, &[","]) {
+            return eat(&mut rest, &["for"]).then_some(rest);
+        }
+    }
+}
+
+/// Whether this is Hibernate's query for MariaDB's sequences, which has one part for each.
+fn describes_sequences(items: &[Item]) -> bool {
+    items.split(|item| item.is("union")).all(|mut part| {
+        eat(&mut part, &["all"]);
+        matches!(part, [start @ .., name] if SEQUENCE.has(start) && matches!(name.kind, Kind::Word | Kind::Text))
+    })
 }
 
 fn begin(takes_snapshot: bool) -> Vec<Step> {
@@ -198,6 +231,12 @@ const REACH_FURTHER: [&str; 7] = [
 ];
 /// No stored function can take the place of these.
 const FUNCTIONS: [&str; 5] = ["concat", "replace", "if", "coalesce", "in"];
+
+static SEQUENCE: LazyLock<Listed> = LazyLock::new(|| {
+    let start =
+        "SELECT ? AS sequence_name, minimum_value, maximum_value, start_value, increment, cache_size FROM";
+    listed([start]).expect("it is one statement")
+});
 
 static HARMLESS: LazyLock<Listed> = LazyLock::new(|| {
     let lines = include_str!("harmless.sql").lines();

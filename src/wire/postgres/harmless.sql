@@ -33,3 +33,5 @@ SELECT string_agg(word, ',') FROM pg_catalog.pg_get_keywords() WHERE word <> ALL
 SELECT t.typlen FROM pg_catalog.pg_type t, pg_catalog.pg_namespace n WHERE t.typnamespace = n.oid AND t.typname = 'name' AND n.nspname = 'pg_catalog'
 -- How asyncpg's pool resets a connection
 SELECT pg_advisory_unlock_all()
+-- Hibernate
+SELECT * FROM information_schema.sequences
