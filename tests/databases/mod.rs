@@ -45,5 +45,6 @@ mod transactions;
 mod transactions_faults;
 mod transactions_mysql;
 mod transactions_postgres;
+mod transactions_services;
 mod verdicts;
 mod warnings;

@@ -1,6 +1,7 @@
 //! Rules for the sessions of a database. They read only the login, never SQL.
 
 mod compare;
+mod fence_list;
 mod locks;
 mod transaction;
 mod uncompared;
@@ -175,8 +176,16 @@ impl DatabaseRules {
         };
         let locks = rule.locks(login, &self.former.guards);
         if claims.meet(rule, true, from, "the rule denies this session") {
-            let write = !(rule.read_only_without_token && rule.lets_read(login, &locks, from));
-            rule.claim(login, &locks, (write, self.skips_unnamed(rule)), from, claims);
+            match self.fence_list(rule, login) {
+                Some(list) => {
+                    rule.claim_listed(list, from, claims);
+                    rule.claim(login, &locks, (true, true), from, claims);
+                }
+                None => {
+                    let write = !(rule.read_only_without_token && rule.lets_read(login, &locks, from));
+                    rule.claim(login, &locks, (write, self.skips_unnamed(rule)), from, claims);
+                }
+            }
         }
         if claims.wants_former_names(rule) {
             let earlier = self.former.iter().filter_map(|rules| rules.rule_of(login));
@@ -437,6 +446,10 @@ impl LoginSource {
             (Some(pattern), Sent::One(value)) => pattern.take(value),
             (_, found) => found,
         }
+    }
+
+    fn is_whole_setting(&self) -> bool {
+        matches!(self.field, LoginField::Setting(_)) && self.pattern.is_none()
     }
 
     fn is_tlv(&self) -> bool {

@@ -31,9 +31,7 @@ impl SessionNames {
         let own = holder.rule().into_iter().flat_map(DatabaseRule::settings);
         let of_others = rules.samples().flat_map(DatabaseRule::settings);
         let names = own.chain(of_others.filter(|(name, source)| has_one_purpose(rules, name, source)));
-        // In PostgreSQL, these names begin with `fencegate.`.
-        let is_mysql = holder.is_per_transaction() && D::WORD == "mysql";
-        let usual = VARIABLES.into_iter().filter(|_| is_mysql);
+        let usual = usual_names::<D>(holder.is_per_transaction()).iter().copied();
         let harmless = holder
             .rule()
             .and_then(|rule| rules.former.harmless.get(rule.index));
@@ -118,13 +116,32 @@ pub(crate) fn shown(name: &[u8]) -> String {
     name[..name.len().min(63)].escape_ascii().to_string()
 }
 
-/// The variables with which a transaction of MySQL says more than its token.
-const VARIABLES: [&str; 4] = [
-    "fencing_resource",
-    "fencing_lock",
-    "fencing_tokens",
-    "fencing_holder",
-];
+/// The gate's names beside the token's, as far as they don't begin with `fencegate.`.
+fn usual_names<D: Dialect>(is_per_transaction: bool) -> &'static [&'static str] {
+    match (D::WORD, is_per_transaction) {
+        ("mysql", true) => &[
+            "fencing_resource",
+            "fencing_lock",
+            "fencing_tokens",
+            "fencing_holder",
+            "fencing_fences",
+            MYSQL_GUARD_SWITCH,
+        ],
+        ("mysql", false) => &["fencing_fences"],
+        (_, true) => &[POSTGRES_GUARD_SWITCH],
+        (_, false) => &[],
+    }
+}
+
+/// Whether a migration turns the guard off with this name. The gate only sees to it that the value ends with its
+/// transaction, and doesn't stay in a pool.
+pub(crate) fn is_guard_switch(name: &[u8]) -> bool {
+    let mut switches = [POSTGRES_GUARD_SWITCH, MYSQL_GUARD_SWITCH].into_iter();
+    switches.any(|switch| name.eq_ignore_ascii_case(switch.as_bytes()))
+}
+
+const POSTGRES_GUARD_SWITCH: &str = "fencing.guard";
+const MYSQL_GUARD_SWITCH: &str = "fencing_guard";
 
 /// Whether the name can only be meant for the gate. Clients also set `application_name` and the like for other
 /// reasons, so these belong to the gate only in the sessions of a rule that reads them.

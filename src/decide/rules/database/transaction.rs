@@ -9,6 +9,12 @@ impl DatabaseRules {
         rule.map_or(Scope::Session, |rule| self.former.scope(rule))
     }
 
+    /// Only a transaction can present a list of fences.
+    pub(super) fn fence_list<'a>(&self, rule: &DatabaseRule, login: &'a Login) -> Option<&'a [u8]> {
+        rule.fence_list(login)
+            .filter(|_| self.former.scope(rule) == Scope::Transaction)
+    }
+
     /// Whether work may pass a fence for which the client has named neither a resource nor a token.
     pub(super) fn skips_unnamed(&self, rule: &DatabaseRule) -> bool {
         rule.missing != Missing::Deny && self.former.scope(rule) == Scope::Transaction
@@ -16,17 +22,20 @@ impl DatabaseRules {
 }
 
 impl DatabaseRule {
-    /// Whether the client has given each fence its token and its resource.
+    /// Whether the client has given each fence its token and its resource, or a list in their place.
     pub(crate) fn has_all(&self, login: &Login) -> bool {
         let mut fences = self.fences.iter().zip(self.tokens(login));
-        fences.all(|(fence, token)| {
-            (token != Sent::Nothing || self.has_list(login)) && !fence.lacks_name(login)
+        fences.all(|(fence, token)| match fence.lacks_name(login) {
+            true => self.fence_list(login).is_some(),
+            false => token != Sent::Nothing || self.has_list(login),
         })
     }
 
     /// Whether the client has sent something in the place of a token.
     pub(crate) fn has_any_token(&self, login: &Login) -> bool {
-        self.has_list(login) || self.tokens(login).any(|token| token != Sent::Nothing)
+        self.has_list(login)
+            || self.fence_list(login).is_some()
+            || self.tokens(login).any(|token| token != Sent::Nothing)
     }
 
     fn has_list(&self, login: &Login) -> bool {

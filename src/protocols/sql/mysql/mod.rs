@@ -9,6 +9,7 @@ mod proof;
 mod role;
 mod transaction;
 mod upstream_keys;
+mod variables;
 
 use std::sync::Arc;
 
@@ -16,6 +17,7 @@ use self::kill::{Killer, ServerSession};
 use self::packets::Packets;
 use self::proof::{Borrowed, SetAside};
 use self::upstream_keys::MysqlUpstreamKeys;
+use self::variables::ServerVariables;
 use crate::base::Reason;
 use crate::config::{Configured, Cover, File, List, ListenerKeys, Optional, Reader, Text};
 use crate::decide::proof::{Case, Finding};
@@ -41,6 +43,7 @@ pub struct Mysql {
     names: SessionNames,
     statements: MysqlStatements,
     commands: MysqlCommands,
+    variables: ServerVariables,
 }
 
 section! {
@@ -229,6 +232,7 @@ impl Mysql {
             names: SessionNames::new(holder, login::RESERVED),
             statements: MysqlStatements::new(&login),
             commands: MysqlCommands::new(&login),
+            variables: ServerVariables::default(),
             login,
             at_server,
         }

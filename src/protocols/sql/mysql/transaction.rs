@@ -36,6 +36,8 @@ pub(crate) enum Task {
     },
     Begin,
     Ping,
+    /// Clears the variables of earlier transactions.
+    Clear,
 }
 
 impl Transactional for Mysql {
@@ -93,7 +95,12 @@ impl Transactional for Mysql {
             Handling::Late => return Err(End::new(Reason::NotAllowed, TOO_LATE)),
         };
         if is_start {
+            let works = matches!(goes, Move::Fenced { works: true });
+            if works && self.variables.has_leftovers(transaction.presented()) {
+                return Ok(Move::After(Task::Clear));
+            }
             self.commands.note_sent(piece, &read);
+            self.variables.note_sent(&read, transaction.known(holder).0);
         }
         Ok(goes)
     }
@@ -116,7 +123,14 @@ impl Transactional for Mysql {
     ) -> Result<usize, End> {
         self.commands.confirm(server.conversation);
         match task {
-            Task::Ping => run_or_fail(server, &[COM_PING]).await?,
+            Task::Ping => {
+                self.variables.note_failed();
+                run_or_fail(server, &[COM_PING]).await?;
+            }
+            Task::Clear => {
+                let statement = self.variables.clear_leftovers(transaction.presented());
+                run_or_fail(server, &self.login.query(&statement)).await?;
+            }
             Task::Begin => run_or_fail(server, &self.login.query(BEGIN)).await?,
             Task::Fail {
                 failure,
@@ -187,6 +201,7 @@ impl Transactional for Mysql {
 
     async fn roll_back(&mut self, server: &mut Server<'_>, _: Rest, lasts: bool) -> Result<bool, End> {
         self.commands.confirm(server.conversation);
+        self.variables.note_failed();
         if !self.at_server.withdraw().await {
             return Ok(false);
         }

@@ -7,7 +7,7 @@ use crate::decide::rules::database::{Label, Login};
 use crate::gate::admission::Refusal;
 use crate::protocols::sql::holder::Holder;
 use crate::protocols::sql::link::End;
-use crate::protocols::sql::names::{SessionNames, not_read, shown};
+use crate::protocols::sql::names::{SessionNames, is_guard_switch, not_read, shown};
 use crate::protocols::sql::transaction::Transactional;
 use crate::wire::sql::Names;
 use crate::wire::steps::{Listed, Message, Set, Step};
@@ -228,6 +228,8 @@ impl Transaction {
         let is_same = |other: &[u8]| other.eq_ignore_ascii_case(name);
         let rule = holder.rule();
         let is_read = Label::named(name).is_some()
+            || is_guard_switch(name)
+            || rule.is_some_and(|rule| rule.is_fence_list(name))
             || rule.is_some_and(|rule| rule.settings().any(|(read, _)| is_same(read.as_bytes())));
         if !is_read && !is_same(D::TOKEN.as_bytes()) {
             return Err(not_read(rule, name));
@@ -288,6 +290,11 @@ impl Transaction {
     /// What the server has done for the transaction, and the values that the transaction has presented.
     pub fn trace(&self) -> (Trace, &Values) {
         (self.sent.trace, &self.presented)
+    }
+
+    /// The values that the transaction has presented.
+    pub fn presented(&self) -> &Values {
+        &self.presented
     }
 
     /// A message goes to the server under the transaction's fences.

@@ -1,0 +1,87 @@
+//! A transaction's resources and their tokens in one value, such as `order/7=34,order/9=35`.
+//!
+//! The guard looks for `,NAME=` in the same value. So the gate reads it in exactly one way: it removes no spaces, and
+//! a name has no bare `,` or `=`.
+
+use percent_encoding::percent_decode;
+
+use super::{DatabaseFence, DatabaseRule, Login, Naming};
+use crate::base::Reason;
+use crate::decide::rules::fold::fold;
+use crate::decide::rules::verdict::{Claims, Extracted, Fault, Objection};
+use crate::decide::rules::{Locks, Sender, Sent};
+
+impl DatabaseRule {
+    /// Whether a setting or a variable of this name is the list.
+    pub(crate) fn is_fence_list(&self, name: &[u8]) -> bool {
+        let is_same = |other: &str| name.eq_ignore_ascii_case(other.as_bytes());
+        NAMES.into_iter().any(is_same) && !self.settings().any(|(read, _)| is_same(read))
+    }
+
+    /// The list that a transaction has presented.
+    pub(super) fn fence_list<'a>(&self, login: &'a Login) -> Option<&'a [u8]> {
+        let mut lists = login.settings.iter().filter(|(name, _)| self.is_fence_list(name));
+        let (_, list) = lists.next()?;
+        // One under each name is malformed, like an empty one.
+        Some(if lists.next().is_none() { list } else { b"" })
+    }
+
+    /// Claims each resource of the list, as the first fence would whose resource the client names.
+    pub(super) fn claim_listed(&self, list: &[u8], from: &Sender<'_>, claims: &mut Claims) {
+        let mut fences = self.fences.iter().enumerate();
+        let Some((index, fence)) = fences.find(|(_, fence)| fence.takes_any_name()) else {
+            let fault = Fault::Unreadable(Reason::NotAllowed, NAMED_BY_RULE);
+            return claims.object(Objection::new(fault, Some(self)));
+        };
+        let Some(entries) = entries(list) else {
+            let fault = Fault::Unreadable(Reason::MalformedToken, MALFORMED);
+            return claims.object(Objection::new(fault, Some(self)));
+        };
+        for (mut resource, token) in entries {
+            if self.fold_case {
+                fold(&mut resource, 0);
+            }
+            let claim = Extracted {
+                rule: self,
+                fence: index,
+                format: fence.format,
+                max_step: fence.max_step,
+                token: Sent::One(token.as_bytes().into()).read(fence.format),
+                locks: &Locks::NONE,
+                write: true,
+                from,
+            };
+            claims.claim(&claim, |names| {
+                names.push_str(&resource);
+                Ok(())
+            });
+        }
+    }
+}
+
+impl DatabaseFence {
+    /// A pattern or another source would limit the names, and the list must not get past that.
+    fn takes_any_name(&self) -> bool {
+        matches!(&self.resource, Naming::Client(source) if source.is_whole_setting())
+            && self.token.is_whole_setting()
+    }
+}
+
+/// Each resource, with the text of its token.
+fn entries(list: &[u8]) -> Option<Vec<(String, &str)>> {
+    let list = str::from_utf8(list).ok().filter(|list| list.len() <= BYTES_MAX)?;
+    let entries = list.split(',').map(|entry| {
+        let (name, token) = entry.split_once('=')?;
+        let name = percent_decode(name.as_bytes()).decode_utf8().ok()?;
+        let is_clear = !name.is_empty() && !name.contains(char::is_control);
+        is_clear.then(|| (name.into_owned(), token))
+    });
+    entries.collect()
+}
+
+const NAMES: [&str; 2] = ["fencegate.fences", "fencing_fences"];
+const BYTES_MAX: usize = 1024;
+const MALFORMED: &str = "write the fences as RESOURCE=TOKEN,RESOURCE=TOKEN in at most 1024 bytes, with %25, %2C and %3D \
+    for a name's percent signs, commas and equals signs";
+const NAMED_BY_RULE: &str = "a list of fences needs a rule whose clients name the resource; give its resource and its \
+    token a startup_option or connection_attribute without a pattern";

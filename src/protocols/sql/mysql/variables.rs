@@ -1,0 +1,91 @@
+//! The gate's variables as the server has them.
+//!
+//! A user variable outlasts its transaction, and the guard would take it for a fence. So the gate clears what is left
+//! before the next work. Usually the next transaction has set the same variables by then, and that costs nothing.
+
+use crate::wire::sql::Names;
+use crate::wire::steps::{Message, Step};
+
+/// Those of the gate's variables that may have a value in one session.
+#[derive(Debug, Default)]
+pub(super) struct ServerVariables(Vec<Variable>);
+
+#[derive(Debug)]
+struct Variable {
+    name: Vec<u8>,
+    /// The server has this value or null. `None` if it may have any.
+    value: Option<Vec<u8>>,
+    /// The last command replaces another value, unless it fails.
+    is_changing: bool,
+}
+
+impl ServerVariables {
+    /// This command goes to the server.
+    pub fn note_sent(&mut self, command: &Message, names: &Names) {
+        for variable in &mut self.0 {
+            variable.is_changing = false;
+        }
+        match command {
+            Message::Runs(steps) => {
+                for step in steps {
+                    if let Step::Sets(set) = step
+                        && let Some(name) = set.name.text().filter(|name| names.has(name))
+                    {
+                        self.set(name, set.value.text());
+                    }
+                }
+            }
+            // Only a rule that observes lets this pass.
+            Message::Hides(name) => self.set(name, None),
+            Message::Nothing | Message::Prepares(_) | Message::Detaches => {}
+        }
+    }
+
+    /// The last command may not have run.
+    pub fn note_failed(&mut self) {
+        for variable in self.0.iter_mut().filter(|variable| variable.is_changing) {
+            variable.value = None;
+        }
+    }
+
+    /// Whether the server may have a value that the present transaction has not presented.
+    pub fn has_leftovers(&self, presented: &[(Vec<u8>, Vec<u8>)]) -> bool {
+        self.0.iter().any(|variable| !variable.is_among(presented))
+    }
+
+    /// Forgets those values, and returns the statement that clears them.
+    pub fn clear_leftovers(&mut self, presented: &[(Vec<u8>, Vec<u8>)]) -> String {
+        let leftovers = self.0.extract_if(.., |variable| !variable.is_among(presented));
+        let assignments: Vec<String> = leftovers
+            .map(|variable| String::from_utf8_lossy(&variable.name).replace('`', "``"))
+            .map(|name| format!("@`{name}` = NULL"))
+            .collect();
+        format!("SET {}", assignments.join(", "))
+    }
+
+    fn set(&mut self, name: &[u8], value: Option<&[u8]>) {
+        let value = value.map(<[u8]>::to_vec);
+        match self
+            .0
+            .iter_mut()
+            .find(|known| known.name.eq_ignore_ascii_case(name))
+        {
+            Some(known) => {
+                known.is_changing |= known.value != value;
+                known.value = value;
+            }
+            None => self.0.push(Variable {
+                name: name.to_vec(),
+                value,
+                is_changing: false,
+            }),
+        }
+    }
+}
+
+impl Variable {
+    fn is_among(&self, presented: &[(Vec<u8>, Vec<u8>)]) -> bool {
+        let mut all = presented.iter();
+        all.any(|(name, value)| self.name.eq_ignore_ascii_case(name) && self.value.as_ref() == Some(value))
+    }
+}
