@@ -187,13 +187,13 @@ pub(super) fn each_statement(
     None
 }
 
-/// The text with spaces in place of each *guard*: words in a token's statement that make a server refuse it, so that
-/// it fails without a gate. `guard_len` gets the lexemes from the one before a possible guard on, and counts those of
-/// the guard. `work_len` gives the length of a text from its first [`Step::Work`] on, in which nothing may change.
-pub(super) fn blank_guards(
+/// The text with spaces in place of each *marker*: words in a token's statement that make a server refuse it, so that
+/// it fails without a gate. `marker_len` gets the lexemes from the one before a possible marker on, and counts those of
+/// the marker. `work_len` gives the length of a text from its first [`Step::Work`] on, in which nothing may change.
+pub(super) fn blank_markers(
     sql: &[u8],
     mut next: impl FnMut(&mut &[u8]) -> Option<Item>,
-    guard_len: impl Fn(&[Item]) -> Option<usize>,
+    marker_len: impl Fn(&[Item]) -> Option<usize>,
     work_len: impl FnOnce(&[u8]) -> usize,
 ) -> Option<Vec<u8>> {
     let mut rest = sql;
@@ -201,7 +201,7 @@ pub(super) fn blank_guards(
     let (items, ends): (Vec<_>, Vec<_>) = lexemes.take(ITEMS_MAX).unzip();
     let (mut plain, mut last_end) = (sql.to_vec(), None);
     for at in 0..items.len() {
-        if let Some(len) = guard_len(&items[at..]) {
+        if let Some(len) = marker_len(&items[at..]) {
             plain[ends[at]..ends[at + len]].fill(b' ');
             last_end = Some(ends[at + len]);
         }

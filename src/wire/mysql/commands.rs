@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use super::conversation::{COM_STMT_CLOSE, COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_SEND_LONG_DATA};
 use super::statements::{COM_RESET_CONNECTION, take_value};
-use super::steps::{outline_of_work, recognise, unguarded};
+use super::steps::{outline_of_work, recognise, without_markers};
 use super::{
     COM_QUERY, HEADER, LoginPacket, MysqlConversation, MysqlStatements, PAYLOAD_MAX, Payload, Reading,
     header, packet,
@@ -127,8 +127,8 @@ impl MysqlCommands {
         }
     }
 
-    /// Removes the guards from the command that begins with `piece`. Its length stays.
-    pub fn remove_guards(
+    /// Removes the markers from the command that begins with `piece`. Its length stays.
+    pub fn remove_markers(
         statements: &mut MysqlStatements,
         piece: &mut [u8],
         conversation: &MysqlConversation,
@@ -137,7 +137,7 @@ impl MysqlCommands {
         if header(piece).is_some_and(|(len, _)| HEADER + len == piece.len())
             && matches!(piece.get(HEADER), Some(&(COM_QUERY | COM_STMT_PREPARE)))
             && let Ok(sql) = statements.text(&piece[HEADER..], known.0)
-            && let Some(plain) = unguarded(sql, statements.lexer(conversation), known)
+            && let Some(plain) = without_markers(sql, statements.lexer(conversation), known)
         {
             let start = piece.len() - plain.len();
             piece[start..].copy_from_slice(&plain);

@@ -9,7 +9,7 @@ use super::lexer::{Lexeme, Lexer};
 use crate::wire::outline::outline;
 use crate::wire::sql::{Names, contains};
 use crate::wire::steps::{
-    Item, Kind, Listed, Operand, Set, Step, blank_guards, each_statement, eat, eat_alias,
+    Item, Kind, Listed, Operand, Set, Step, blank_markers, each_statement, eat, eat_alias,
 };
 
 /// The steps of a text, and the text from its first [`Step::Work`] on. `more` are further harmless statements.
@@ -28,16 +28,16 @@ pub(super) fn recognise<'a>(sql: &'a [u8], lexer: Lexer, more: &Listed) -> (Vec<
     (steps, work)
 }
 
-/// See [`blank_guards`]. The guard is `fencegate = ON,` in a `SET`, before one of the gate's variables.
-pub(super) fn unguarded(sql: &[u8], lexer: Lexer, (names, more): (&Names, &Listed)) -> Option<Vec<u8>> {
+/// See [`blank_markers`]. The marker is `fencegate = ON,` in a `SET`, before one of the gate's variables.
+pub(super) fn without_markers(sql: &[u8], lexer: Lexer, (names, more): (&Names, &Listed)) -> Option<Vec<u8>> {
     contains(sql, b"fencegate").then_some(())?;
-    let guard_len = |mut items: &[Item]| {
+    let marker_len = |mut items: &[Item]| {
         let fits =
             items.split_off_first()?.is_any(&["set", ","]) && eat(&mut items, &["fencegate", "=", "on", ","]);
         let name = items.first().filter(|item| fits && item.kind == Kind::Variable)?;
         names.has(&name.text).then_some(4)
     };
-    blank_guards(sql, items(lexer.clone()), guard_len, |plain| {
+    blank_markers(sql, items(lexer.clone()), marker_len, |plain| {
         recognise(plain, lexer, more).1.map_or(0, <[u8]>::len)
     })
 }

@@ -8,7 +8,7 @@ use memchr::memchr;
 
 use super::scanner::{Finding, Scanner};
 use super::statements::{SET_CONFIG, take_name};
-use super::steps::{outline_of_work, recognise, unguarded};
+use super::steps::{outline_of_work, recognise, without_markers};
 use super::{HEADER, PostgresConversation, header};
 use crate::wire::Malformed;
 use crate::wire::conversation::{Activity, Conversation};
@@ -134,10 +134,10 @@ impl PostgresMessages {
         }
     }
 
-    /// Removes the guards from the message that begins with `piece`. Its length stays.
-    pub fn remove_guards(piece: &mut [u8], conversation: &PostgresConversation, known: (&Names, &Listed)) {
+    /// Removes the markers from the message that begins with `piece`. Its length stays.
+    pub fn remove_markers(piece: &mut [u8], conversation: &PostgresConversation, known: (&Names, &Listed)) {
         if let Some(text) = text_in(piece).filter(|text| text.end < piece.len())
-            && let Some(plain) = unguarded(&piece[text.clone()], conversation.syntax(), known)
+            && let Some(plain) = without_markers(&piece[text.clone()], conversation.syntax(), known)
         {
             piece[text].copy_from_slice(&plain);
         }

@@ -7,7 +7,7 @@ use super::lexer::{Lexeme, Lexer};
 use crate::wire::outline::outline;
 use crate::wire::sql::{Names, Syntax, contains};
 use crate::wire::steps::{
-    Item, Kind, Listed, Operand, Set, Step, blank_guards, each_statement, eat, eat_alias,
+    Item, Kind, Listed, Operand, Set, Step, blank_markers, each_statement, eat, eat_alias,
 };
 
 /// The steps of a text, and the text from its first [`Step::Work`] on. `more` are further harmless statements.
@@ -21,15 +21,19 @@ pub(super) fn recognise<'a>(sql: &'a [u8], syntax: Syntax, more: &Listed) -> (Ve
     (steps, work)
 }
 
-/// See [`blank_guards`]. The guard is the schema in `fencegate.set_config('NAME', …)`, with one of the gate's names.
-pub(super) fn unguarded(sql: &[u8], syntax: Syntax, (names, more): (&Names, &Listed)) -> Option<Vec<u8>> {
+/// See [`blank_markers`]. The marker is the schema in `fencegate.set_config('NAME', …)`, with one of the gate's names.
+pub(super) fn without_markers(
+    sql: &[u8],
+    syntax: Syntax,
+    (names, more): (&Names, &Listed),
+) -> Option<Vec<u8>> {
     contains(sql, b"fencegate.set_config").then_some(())?;
-    let guard_len = |mut items: &[Item]| {
+    let marker_len = |mut items: &[Item]| {
         let fits = items.split_off_first()?.is_any(&["select", ","])
             && eat(&mut items, &["fencegate", ".", "set_config", "("]);
         (fits && names.has(operand(&mut items)?.text()?)).then_some(2)
     };
-    blank_guards(sql, lexer(syntax), guard_len, |plain| {
+    blank_markers(sql, lexer(syntax), marker_len, |plain| {
         recognise(plain, syntax, more).1.map_or(0, <[u8]>::len)
     })
 }

@@ -61,7 +61,7 @@ impl Transactional for Mysql {
         let known = transaction.known(holder);
         let is_start = !conversation.is_sending() && conversation.activity() == Activity::Idle;
         if is_start && holder.is_enforced() {
-            MysqlCommands::remove_guards(&mut self.statements, piece, conversation, known);
+            MysqlCommands::remove_markers(&mut self.statements, piece, conversation, known);
         }
         let Some(read) = self
             .commands

@@ -64,7 +64,7 @@ impl Transactional for Postgres {
     ) -> Result<Move<Task>, End> {
         if holder.is_enforced() && !link.conversation.is_sending() {
             let piece = &mut link.client.inbox.filled_mut()[..len];
-            PostgresMessages::remove_guards(piece, &link.conversation, transaction.known(holder));
+            PostgresMessages::remove_markers(piece, &link.conversation, transaction.known(holder));
         }
         let (conversation, piece) = (&link.conversation, &link.client.inbox.filled()[..len]);
         let Pooled {
