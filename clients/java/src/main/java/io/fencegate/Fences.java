@@ -4,7 +4,6 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.SortedSet;
 import java.util.concurrent.Callable;
 
 /**
@@ -41,13 +40,7 @@ public final class Fences {
      */
     public <T, E extends Exception> T with(Collection<String> names, Work<T, E> work) throws E {
         Objects.requireNonNull(work, "work");
-        SortedSet<String> missing = Tokens.sorted(names);
-        Call outer = Scope.call();
-        if (outer != null) {
-            missing.removeIf(outer.tokens()::has);
-        }
-        Scope scope = missing.isEmpty() ? Scope.join(outer) : Scope.lock(missing, locks);
-        return scope.run(work);
+        return Scope.lock(Tokens.sorted(names), locks).run(work);
     }
 
     /** Runs the action under several locks. See {@link #with(Collection, Work)}. */
@@ -63,14 +56,14 @@ public final class Fences {
      * The task keeps them on any thread, also after the call's end. It doesn't keep the lock.
      */
     public <T> Callable<T> carry(Callable<T> task) {
-        Call call = Scope.call();
-        return () -> Scope.join(call).run(task::call);
+        Scope origin = Scope.innermost();
+        return () -> Scope.join(origin).run(task::call);
     }
 
     /** See {@link #carry(Callable)}. */
     public Runnable carry(Runnable task) {
-        Call call = Scope.call();
-        return () -> Scope.join(call).run(() -> {
+        Scope origin = Scope.innermost();
+        return () -> Scope.join(origin).run(() -> {
             task.run();
             return null;
         });

@@ -8,21 +8,29 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.SortedSet;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
+import java.util.concurrent.locks.Lock;
+import java.util.concurrent.locks.ReentrantLock;
 
 /** The time that one thread spends in a call. No transaction and no unsaved change may cross its start or its end. */
 final class Scope {
     /** Not inheritable, because a pool's thread lives longer than the call that has started it. */
     private static final ThreadLocal<Scope> INNERMOST = new ThreadLocal<>();
+    private static final long TURN_SECONDS_MAX = 120;
 
     private final Scope outer = innermost();
     private final Call call;
     private final boolean changesTokens;
     private final Collection<Locks.Held> held;
+    /** A mutex for each of the call's names. Inner calls on several threads share a token, so the gate can't keep them apart. */
+    private final Map<String, Lock> turns;
     private volatile boolean ended;
 
-    private Scope(Call call, Collection<Locks.Held> held) {
+    private Scope(Call call, Collection<Locks.Held> held, Map<String, Lock> turns) {
         this.call = call;
         this.held = held;
+        this.turns = turns;
         this.changesTokens = call != call();
         if (changesTokens && call != null && Frameworks.HIBERNATE) {
             OrmSession.ofThread().forEach(OrmSession::detachAll);
@@ -36,26 +44,34 @@ final class Scope {
         return scope == null ? null : scope.call;
     }
 
-    /** Enters a call that has its tokens already. With null, the thread has no tokens. */
-    static Scope join(Call call) {
+    /** Enters the call of another scope. With null, the thread has no tokens. */
+    static Scope join(Scope origin) {
+        Call call = origin == null ? null : origin.call;
         if (call != call()) {
             requireNothingPending();
         }
-        return new Scope(call, List.of());
+        return new Scope(call, List.of(), origin == null ? Map.of() : origin.turns);
     }
 
-    /** Takes the locks, and enters a new call. */
+    /** Takes the locks that the thread's call doesn't have, and this thread's turn for the others. */
     static Scope lock(SortedSet<String> names, Locks locks) {
-        requireNothingPending();
+        Scope outer = innermost();
+        Map<String, Lock> turns = new HashMap<>(outer == null ? Map.of() : outer.turns);
+        if (!turns.keySet().containsAll(names)) {
+            requireNothingPending();
+        }
         Deque<Locks.Held> held = new ArrayDeque<>();
-        Map<String, Long> tokens = new HashMap<>();
+        Map<String, Long> added = new HashMap<>();
         try {
             for (String name : names) {
-                Locks.Held lock = acquire(locks, name);
-                held.push(lock);
-                tokens.put(name, lock.token());
+                // A new mutex, because this scope may wait for tasks that it has carried.
+                Lock turn = turns.put(name, new ReentrantLock(true));
+                held.push(acquire(turn == null ? locks : same -> awaitTurn(turn), name));
+                if (turn == null) {
+                    added.put(name, held.element().token());
+                }
             }
-            return new Scope(new Call(call(), tokens), held);
+            return new Scope(added.isEmpty() ? call() : new Call(call(), added), held, turns);
         } catch (RuntimeException | Error error) {
             held.forEach(lock -> release(lock.release()));
             throw error;
@@ -128,7 +144,7 @@ final class Scope {
         return failure;
     }
 
-    private static Scope innermost() {
+    static Scope innermost() {
         Scope scope = INNERMOST.get();
         while (scope != null && scope.ended) {
             scope = scope.outer;
@@ -148,6 +164,13 @@ final class Scope {
         } catch (Exception error) {
             throw new LockUnavailableException(name, error);
         }
+    }
+
+    private static Locks.Held awaitTurn(Lock turn) throws InterruptedException, TimeoutException {
+        if (!turn.tryLock(TURN_SECONDS_MAX, TimeUnit.SECONDS)) {
+            throw new TimeoutException("Another thread of this call still had it after " + TURN_SECONDS_MAX + " s.");
+        }
+        return new Locks.Held(0, turn::unlock);
     }
 
     private static void requireNothingPending() {

@@ -1,0 +1,9 @@
+package io.fencegate.tests;
+
+/** The same tests with MariaDB. */
+class HibernateMariadbIT extends HibernateIT {
+    @Override
+    Database database() {
+        return Database.MARIADB;
+    }
+}

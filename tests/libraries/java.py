@@ -1,0 +1,100 @@
+"""Lints the Java library, builds its jar, and tests the jar with real servers, a gate and the guard.
+
+    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/libraries/java.py [MAVEN'S OPTION…]
+    /usr/bin/python3 -B tests/libraries/java.py --install
+
+`--install` downloads what Maven needs. If something is missing, the exit code is 77. FENCEGATE_LONG=1 tests
+more drivers and settings. An option such as -Dit.test=JdbcIT chooses tests.
+"""
+
+import hashlib
+import importlib.util
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+LIBRARY = ROOT / "clients/java"
+# It lies among the downloads, so it vanishes with them.
+INSTALLED = Path.home() / ".m2/repository/io/fencegate" / f"installed-{hashlib.sha256((LIBRARY / 'pom.xml').read_bytes()).hexdigest()}"
+SKIPPED = 77
+SECONDS_MAX = 1800
+
+
+def main():
+    # Maven and the servers must end with this script.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("java: ended by a signal"))
+    if sys.argv[1:] == ["--install"]:
+        return install()
+    if "FENCEGATE_BIN" not in os.environ:
+        sys.exit(__doc__)
+    sys.path.append(str(ROOT / "tests/pools"))
+    if names := missing():
+        return skip(names)
+    from java_servers import JavaSite
+
+    with tempfile.TemporaryDirectory(prefix="java-") as folder, ExitStack() as stack:
+        site = JavaSite(stack, Path(folder), os.path.abspath(os.environ["FENCEGATE_BIN"]))
+        site.start()
+        code = maven(LIBRARY, "--offline", *sys.argv[1:], **site.environment())
+        if code:
+            print("The end of the gate's log:", *site.log("gate").splitlines()[-10:], sep="\n")
+        return code
+
+
+def install():
+    """Builds a project with one empty test, because Maven's plugins fetch some parts only when they run."""
+    if names := missing_tools():
+        return skip(names)
+    if INSTALLED.exists():
+        return 0
+    with tempfile.TemporaryDirectory(prefix="java-") as folder:
+        project = Path(folder, "clients/java")
+        tests = project / "src/test/java"
+        tests.mkdir(parents=True)
+        (tests / "EmptyIT.java").write_text("class EmptyIT {\n@org.junit.jupiter.api.Test\nvoid runs() {\n}\n}\n")
+        for name in ("pom.xml", "checkstyle.xml"):
+            shutil.copy(LIBRARY / name, project)
+        if code := maven(project, "--quiet"):
+            return code
+    INSTALLED.parent.mkdir(parents=True, exist_ok=True)
+    INSTALLED.touch()
+    return 0
+
+
+def maven(project, *options, **environment):
+    environment["MAVEN_OPTS"] = os.environ.get("MAVEN_OPTS", "") + " -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
+    command = ["mvn", "--batch-mode", "-Pcheck", *options, "verify"]
+    with subprocess.Popen(command, cwd=project, env=os.environ | environment, stdin=subprocess.DEVNULL, process_group=0) as process:
+        try:
+            return process.wait(SECONDS_MAX)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+
+
+def missing():
+    from programs import PROGRAMS, PYTHON_PACKAGES
+
+    sys.path.insert(0, str(PYTHON_PACKAGES))
+    names = missing_tools() + [str(file) for file in PROGRAMS.values() if not file.exists()]
+    names += [name for name in ("psycopg2", "pymysql", "redis") if not importlib.util.find_spec(name)]
+    return names + ([] if INSTALLED.exists() else ["Maven's downloads"])
+
+
+def missing_tools():
+    return [name for name in ("mvn", "javac") if not shutil.which(name)]
+
+
+def skip(names):
+    print(f"{', '.join(names)}: missing. `.ci/setup` installs it")
+    return SKIPPED
+
+
+if __name__ == "__main__":
+    sys.exit(main())
