@@ -18,7 +18,10 @@ RULES = {
 }
 # Each store gets these listeners. Between `lossy` and the store, a test can drop an answer.
 VARIANTS = {"gate": "missing: pass", "deny": "missing: deny", "observe": "mode: observe", "lossy": "missing: pass"}
-TABLES = ["CREATE TABLE notes (id serial PRIMARY KEY, note varchar(99))", "CREATE TABLE tags (id integer, tag varchar(99))"]
+TABLES = [
+    "CREATE TABLE notes (id serial PRIMARY KEY, note varchar(99), made timestamp NULL, purchase_id integer)",
+    "CREATE TABLE tags (id integer, tag varchar(99))",
+]
 
 
 class JavaSite(Site):

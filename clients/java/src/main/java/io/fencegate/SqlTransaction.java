@@ -73,6 +73,10 @@ final class SqlTransaction extends Transaction {
     }
 
     void commit() throws SQLException {
+        if (belongsToOtherCall()) {
+            // Without a rollback, because the owner's commit would then succeed and write nothing.
+            throw new SQLException(OTHER_CALL, INVALID_STATE);
+        }
         try {
             requireUsable();
             sendCommit();

@@ -77,7 +77,12 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
             return source;
         }
         if (Frameworks.SPRING_JDBC && source instanceof DelegatingDataSource outer && outer.getTargetDataSource() != null) {
-            fenceTargets(outer);
+            // Spring's wrappers delay or share connections, so only their targets see the real transactions.
+            outer.setTargetDataSource(fence(outer.getTargetDataSource()));
+            if (outer instanceof LazyConnectionDataSourceProxy lazy
+                && new DirectFieldAccessor(lazy).getPropertyValue("readOnlyDataSource") instanceof DataSource readOnly) {
+                lazy.setReadOnlyDataSource(fence(readOnly));
+            }
             return source;
         }
         if (source instanceof Advised proxy && proxy.indexOf(Interceptor.INSTANCE) >= 0) {
@@ -85,15 +90,6 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
         }
         // For `unwrap`, Spring itself returns the proxy in place of the pool.
         return (DataSource) BeanProxies.intercept(source, Interceptor.INSTANCE);
-    }
-
-    /** Spring's wrappers delay or share connections, so only their targets see the real transactions. */
-    private static void fenceTargets(DelegatingDataSource outer) {
-        outer.setTargetDataSource(fence(outer.getTargetDataSource()));
-        if (outer instanceof LazyConnectionDataSourceProxy lazy
-            && new DirectFieldAccessor(lazy).getPropertyValue("readOnlyDataSource") instanceof DataSource readOnly) {
-            lazy.setReadOnlyDataSource(fence(readOnly));
-        }
     }
 
     private static DataSource pool(DataSource source) {

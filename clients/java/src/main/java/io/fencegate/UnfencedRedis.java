@@ -10,6 +10,8 @@ import org.springframework.data.redis.connection.RedisConnection;
 final class UnfencedRedis extends Forwarder {
     private static final Set<String> HARMLESS = Set.of("close", "isClosed", "isQueueing", "isPipelined", "isSubscribed", "getSubscription");
 
+    private Multi multi;
+
     private UnfencedRedis(Object target) {
         super(target);
     }
@@ -25,7 +27,34 @@ final class UnfencedRedis extends Forwarder {
                 + "Put fences.with around the callback, the pipeline or the MULTI.");
         }
         Object result = forward(method, arguments);
+        if (multi == null && method.getName().equals("multi") && target instanceof RedisConnection connection) {
+            multi = new Multi(connection);
+            multi.markOpen();
+        }
+        if (multi != null && (multi.isDisconnected() || !multi.connection.isQueueing())) {
+            multi.markEnded();
+            multi = null;
+        }
         boolean isGroup = method.getDeclaringClass() == RedisCommandsProvider.class;
         return isGroup ? new UnfencedRedis(result).proxy(method.getReturnType()) : result;
+    }
+
+    /** While it is open, the thread can't take a new lock. */
+    private static final class Multi extends Transaction {
+        private final RedisConnection connection;
+
+        Multi(RedisConnection connection) {
+            this.connection = connection;
+        }
+
+        @Override
+        void abandon() {
+            connection.close();
+        }
+
+        @Override
+        boolean isDisconnected() {
+            return connection.isClosed();
+        }
     }
 }

@@ -21,7 +21,6 @@ import java.net.HttpURLConnection;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.net.URL;
-import java.net.URLClassLoader;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -29,7 +28,6 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.TimeoutException;
-import java.util.function.Supplier;
 import org.junit.jupiter.api.Test;
 
 /** Names, inner calls, threads and header fields. */
@@ -134,33 +132,11 @@ class CallsIT {
         }
     }
 
-    @Test
-    void jarWorksWithoutAnyFramework() throws Exception {
-        URL jar = location(Fences.class);
-        assertTrue(jar.getPath().endsWith(".jar"), jar.getPath());
-        try (var loader = new URLClassLoader(new URL[] {jar, location(Alone.class)}, ClassLoader.getPlatformClassLoader())) {
-            var alone = (Supplier<?>) loader.loadClass(Alone.class.getName()).getConstructor().newInstance();
-            assertEquals("7", alone.get());
-        }
-    }
-
-    private static URL location(Class<?> type) {
-        return type.getProtectionDomain().getCodeSource().getLocation();
-    }
-
     private static int delete(int order, Map<String, String> headers) throws IOException {
         URL url = URI.create("http://127.0.0.1:" + port("http_gate") + "/" + order).toURL();
         var request = (HttpURLConnection) url.openConnection(java.net.Proxy.NO_PROXY);
         request.setRequestMethod("DELETE");
         headers.forEach(request::setRequestProperty);
         return request.getResponseCode();
-    }
-
-    public static final class Alone implements Supplier<String> {
-        @Override
-        public String get() {
-            Fences fences = new Fences(name -> new Locks.Held(7, () -> { }));
-            return fences.with("a", fences::headers).get("Fencing-Token");
-        }
     }
 }

@@ -36,7 +36,7 @@ final class Database {
     final DataSource source;
     final JdbcTemplate sql;
     final JdbcTemplate direct;
-    private final String driver;
+    final String driver;
     private final String options;
 
     private Database(String driver, String server, String options) {

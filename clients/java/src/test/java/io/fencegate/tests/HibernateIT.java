@@ -112,6 +112,26 @@ class HibernateIT {
     }
 
     @Test
+    void staleEntityCanBeReferredToButNotMergedByCascade() {
+        Note note = new Note();
+        note.purchase = load();
+        assertMisuse("before the lock", () -> locked(() -> entities.merge(note)));
+        locked(() -> entities.persist(note));
+        locked(() -> assertEquals(1, load().notes.size()));
+        locked(this::load);
+        assertMisuse("before the lock", () -> locked(() -> note.text.made.setTime(0)));
+    }
+
+    @Test
+    void detachedEntityCanBeSavedAfterTheCall() {
+        Note note = transaction.execute(status -> entities.merge(new Note()));
+        locked(() -> load().paid++);
+        note.text.note = "paid";
+        transaction.execute(status -> entities.merge(note));
+        assertEquals("paid", db.direct.queryForObject("SELECT note FROM notes WHERE id = ?", String.class, note.id));
+    }
+
+    @Test
     void staleEntityCannotBeMerged() {
         Order ofView = load();
         closeView();

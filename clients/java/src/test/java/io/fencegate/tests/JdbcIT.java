@@ -200,6 +200,7 @@ class JdbcIT {
                 assertMisuse("still open", connection::commit);
                 statement.execute();
                 elsewhere(() -> assertThrows(SQLException.class, statement::execute));
+                elsewhere(() -> assertThrows(SQLException.class, connection::commit));
                 connection.commit();
             }
         });

@@ -8,8 +8,11 @@ import jakarta.persistence.Entity;
 import jakarta.persistence.FetchType;
 import jakarta.persistence.Id;
 import jakarta.persistence.JoinColumn;
+import jakarta.persistence.OneToMany;
 import jakarta.persistence.Table;
+import java.util.ArrayList;
 import java.util.HashSet;
+import java.util.List;
 import java.util.Set;
 
 /** A row of the guarded table. Hibernate may cache it. */
@@ -24,4 +27,6 @@ class Order {
     @CollectionTable(name = "tags", joinColumns = @JoinColumn(name = "id"))
     @Column(name = "tag")
     Set<String> tags = new HashSet<>();
+    @OneToMany(mappedBy = "purchase")
+    List<Note> notes = new ArrayList<>();
 }

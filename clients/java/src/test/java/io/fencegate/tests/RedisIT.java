@@ -122,6 +122,12 @@ class RedisIT {
                 FENCES.with(name(newOrder()), this::pay);
             })));
         });
+        redis.execute(session(() -> {
+            redis.multi();
+            assertMisuse("open transaction", () -> FENCES.with(name(order), () -> 1));
+            redis.discard();
+            FENCES.with(name(order), () -> 1);
+        }));
         assertMisuse("before the lock", () -> redis.execute(session(() -> FENCES.with(name(order), this::paid))));
     }
 

@@ -1,5 +1,7 @@
 package io.fencegate.tests;
 
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
+
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -16,11 +18,12 @@ final class Relay implements AutoCloseable {
     private static final Pattern COMMIT = Pattern.compile("(?i)\\b(commit|exec)\\b");
 
     private final ServerSocket listener;
+    private final Thread accepting;
     private final AtomicBoolean armed = new AtomicBoolean();
 
     Relay(int from, int to) throws IOException {
         listener = new ServerSocket(from, 0, InetAddress.getLoopbackAddress());
-        start(() -> {
+        accepting = start(() -> {
             while (true) {
                 connect(listener.accept(), new Socket(InetAddress.getLoopbackAddress(), to));
             }
@@ -38,6 +41,8 @@ final class Relay implements AutoCloseable {
     @Override
     public void close() throws IOException {
         listener.close();
+        // Only then is the port free for the next relay.
+        assertDoesNotThrow(() -> accepting.join());
     }
 
     private void connect(Socket client, Socket server) {
@@ -65,9 +70,10 @@ final class Relay implements AutoCloseable {
     }
 
     /** The task ends with an exception when its socket is closed. */
-    private static void start(Callable<Void> task) {
+    private static Thread start(Callable<Void> task) {
         Thread thread = new Thread(new FutureTask<>(task));
         thread.setDaemon(true);
         thread.start();
+        return thread;
     }
 }

@@ -7,6 +7,7 @@ import static io.fencegate.tests.Site.elsewhere;
 import static io.fencegate.tests.Site.name;
 import static io.fencegate.tests.Site.newOrder;
 import static io.fencegate.tests.Site.takeOver;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
@@ -16,11 +17,15 @@ import io.fencegate.FencedException.Reason;
 import java.sql.Connection;
 import java.sql.Statement;
 import java.util.List;
+import java.util.concurrent.CyclicBarrier;
+import java.util.concurrent.FutureTask;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import javax.sql.DataSource;
 import org.aopalliance.intercept.MethodInterceptor;
 import org.junit.jupiter.api.Test;
 import org.springframework.aop.framework.ProxyFactory;
+import org.springframework.dao.PessimisticLockingFailureException;
 import org.springframework.dao.QueryTimeoutException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
@@ -81,7 +86,8 @@ class TransactionsIT {
     void readOnlyTransactionShutsOutTheOldHolder(Database db) {
         int order = db.order();
         var manager = new DataSourceTransactionManager(db.source);
-        manager.setEnforceReadOnly(true);
+        // Connector/J refuses the statement that Spring sends for this.
+        manager.setEnforceReadOnly(!db.driver.equals("mysql"));
         TransactionTemplate reading = new TransactionTemplate(manager);
         reading.setReadOnly(true);
         reading.setTimeout(120);
@@ -98,9 +104,26 @@ class TransactionsIT {
         hasty.setQueryTimeout(1);
         FENCES.with(name(order), () -> db.inTransaction(() -> {
             db.pay(order, 1);
-            elsewhere(FENCES.carry(() -> assertThrows(QueryTimeoutException.class, () -> Database.pay(hasty, order, 10))));
+            var error = elsewhere(FENCES.carry(() -> assertThrows(DataAccessException.class, () -> Database.pay(hasty, order, 10))));
+            // For a statement that the server has prepared, Connector/J only says that it was interrupted.
+            assertTrue(error instanceof QueryTimeoutException || error.getMessage().contains("[70100]"), error.getMessage());
         }));
         assertEquals(1, db.paid(order));
+    }
+
+    @Test
+    void workAfterADeadlockHasTheToken() throws Exception {
+        Database db = Database.MARIADB;
+        int first = db.order();
+        int second = db.order();
+        CyclicBarrier bothHaveARow = new CyclicBarrier(2);
+        FENCES.with(List.of(name(first), name(second)), () -> {
+            var other = new FutureTask<>(FENCES.carry(() -> payBoth(second, first, bothHaveARow)));
+            new Thread(other).start();
+            payBoth(first, second, bothHaveARow);
+            other.get();
+        });
+        assertEquals(12, db.paid(first) + db.paid(second));
     }
 
     @Test
@@ -129,6 +152,19 @@ class TransactionsIT {
             FENCES.with(name(order), () -> transaction.execute(status -> Database.pay(sql, order, 1) + Database.pay(sql, order, 1)));
         }
         assertEquals(3, statements.get());
+    }
+
+    private static Integer payBoth(int first, int second, CyclicBarrier between) {
+        Database db = Database.MARIADB;
+        return db.transaction().execute(status -> {
+            db.pay(first, 1);
+            assertDoesNotThrow(() -> between.await(Site.PATIENCE.toSeconds(), TimeUnit.SECONDS));
+            try {
+                return db.pay(second, 1);
+            } catch (PessimisticLockingFailureException deadlock) {
+                return db.pay(second, 10);
+            }
+        });
     }
 
     private static Object counting(Object target, AtomicInteger statements) {
