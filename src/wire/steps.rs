@@ -163,13 +163,17 @@ pub(super) fn each_statement(
 ) -> Option<&[u8]> {
     let (mut unknown, mut rest, mut end) = (sql, sql, &b"\n;"[..]);
     let mut items = Vec::new();
+    let mut items_max = ITEMS_MAX;
     while !end.is_empty() {
         // Without a lexeme, the text ends inside a string or a comment.
         let Some(item) = next(&mut rest).or_else(|| next(&mut end)) else {
             return Some(unknown);
         };
         if !item.is(";") {
-            if items.len() == ITEMS_MAX || items.is_empty() && item.is_any(&WRITES) {
+            if item.is("union") {
+                items_max = UNION_ITEMS_MAX;
+            }
+            if items.len() == items_max || items.is_empty() && item.is_any(&WRITES) {
                 return Some(unknown);
             }
             items.push(item);
@@ -183,13 +187,13 @@ pub(super) fn each_statement(
     None
 }
 
-/// The text with spaces in place of each *guard*: words in a token's statement that make a server refuse it, so that
-/// it fails without a gate. `guard_len` gets the lexemes from the one before a possible guard on, and counts those of
-/// the guard. `work_len` gives the length of a text from its first [`Step::Work`] on, in which nothing may change.
-pub(super) fn blank_guards(
+/// The text with spaces in place of each *marker*: words in a token's statement that make a server refuse it, so that
+/// it fails without a gate. `marker_len` gets the lexemes from the one before a possible marker on, and counts those of
+/// the marker. `work_len` gives the length of a text from its first [`Step::Work`] on, in which nothing may change.
+pub(super) fn blank_markers(
     sql: &[u8],
     mut next: impl FnMut(&mut &[u8]) -> Option<Item>,
-    guard_len: impl Fn(&[Item]) -> Option<usize>,
+    marker_len: impl Fn(&[Item]) -> Option<usize>,
     work_len: impl FnOnce(&[u8]) -> usize,
 ) -> Option<Vec<u8>> {
     let mut rest = sql;
@@ -197,7 +201,7 @@ pub(super) fn blank_guards(
     let (items, ends): (Vec<_>, Vec<_>) = lexemes.take(ITEMS_MAX).unzip();
     let (mut plain, mut last_end) = (sql.to_vec(), None);
     for at in 0..items.len() {
-        if let Some(len) = guard_len(&items[at..]) {
+        if let Some(len) = marker_len(&items[at..]) {
             plain[ends[at]..ends[at + len]].fill(b' ');
             last_end = Some(ends[at + len]);
         }
@@ -251,6 +255,8 @@ fn without_alias(items: &[Item]) -> &[Item] {
 
 /// A statement with more lexemes is work.
 const ITEMS_MAX: usize = 500;
+/// The same after a `UNION`. It is enough for the query that describes 1,000 sequences.
+const UNION_ITEMS_MAX: usize = 20_000;
 /// A statement that begins with one of these is not read any further.
 const WRITES: [&str; 6] = ["insert", "update", "delete", "replace", "merge", "copy"];
 /// A message of up to this length is read whole before the server gets a part of it.
