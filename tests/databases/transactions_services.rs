@@ -96,7 +96,13 @@ fn guard_is_turned_off_for_one_transaction_only(db: &Database) {
         "SELECT concat_ws('', '>', @fencing_guard)",
     );
     db.refuses(client.ask(&off.replace("LOCAL", "")), "not-allowed");
-    for sql in ["BEGIN", &insert(1), off] {
+    let on = db.pick(
+        "SET LOCAL fencing.guard = ''",
+        "SET @other=NULL,@fencing_guard=NULL",
+    );
+    client.run(&format!("BEGIN; {off}; {on}"));
+    assert_eq!(client.run(read), [">"]);
+    for sql in [&insert(1), off] {
         client.run(sql);
     }
     assert_eq!(client.run(read), [">off"]);

@@ -25,10 +25,10 @@ impl DatabaseRule {
     /// Whether the client has given each fence its token and its resource, or a list in their place.
     pub(crate) fn has_all(&self, login: &Login) -> bool {
         let mut fences = self.fences.iter().zip(self.tokens(login));
-        fences.all(|(fence, token)| match fence.lacks_name(login) {
-            true => self.fence_list(login).is_some(),
-            false => token != Sent::Nothing || self.has_list(login),
-        })
+        self.fence_list(login).is_some()
+            || fences.all(|(fence, token)| {
+                (token != Sent::Nothing || self.has_list(login)) && !fence.lacks_name(login)
+            })
     }
 
     /// Whether the client has sent something in the place of a token.

@@ -240,6 +240,13 @@ impl Transaction {
                 &format!("belongs to one transaction; {}", D::CURE),
             );
         }
+        // A migration may turn the guard on again. Flyway does that by itself, with a null.
+        if is_guard_switch(name) {
+            self.presented.retain(|(other, _)| !is_same(other));
+            if set.value.text().is_none() {
+                return Ok(());
+            }
+        }
         if !self.is_open {
             return refuse(Reason::NotAllowed, OUTSIDE);
         }
