@@ -3,6 +3,7 @@
 import asyncio
 import io
 import os
+import pickle
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
@@ -12,6 +13,7 @@ from asgiref.sync import async_to_sync
 from django.apps import apps
 from django.conf import settings
 from django.db import IntegrityError, OperationalError, connections, transaction
+from django.db.models import F
 from django.db.transaction import atomic
 from django.http import HttpResponse
 from django.test import AsyncClient, Client
@@ -241,6 +243,43 @@ def test_instance_from_before_the_lock_needs_a_refresh(fences, store, row):
         assert (order.paid, lazy[0].paid) == (0, 100)
         order.refresh_from_db()
         assert order.paid == 100
+
+
+@only_postgres
+def test_values_from_before_the_lock_are_not_saved(fences, db, row, other):
+    with fences.hold(row.name):
+        cached = pickle.dumps(orders(db).get(id=row.id))
+    with fences.hold(other.name):
+        stale = [orders(db).get(id=row.id)]
+    stale += [orders("postgres-pass").get(id=row.id), pickle.loads(cached)]
+    row.take_over()
+    with fences.hold(row.name):
+        for order in stale:
+            order.paid += 1
+            order.refresh_from_db(fields=["id"])
+            for options in ({}, {"update_fields": ["paid"]}):
+                with pytest.raises(UsageError, match="refresh_from_db"):
+                    order.save(**options)
+            with pytest.raises(UsageError, match="refresh_from_db"):
+                orders(db).bulk_update(iter([order]), ["paid"])
+    assert row.paid == 100
+
+
+@only_postgres
+def test_older_instance_is_saved_with_new_values_or_an_expression(fences, db, row):
+    whole, part, computed = (orders("postgres-pass").get(id=row.id) for _ in range(3))
+    deferred = orders("postgres-pass").only("id").get(id=row.id)
+    new = orders(db).model(id=row.id, paid=10)
+    with fences.hold(row.name):
+        new.save(using=db)
+        new.save()
+        for order, fields in ((whole, None), (part, ["paid"]), (deferred, ["id"])):
+            order.refresh_from_db(fields=fields)
+            order.paid += 1
+            order.save()
+        computed.paid = F("paid") + 1
+        orders(db).bulk_update(iter([computed]), fields=["paid"])
+    assert row.paid == 14
 
 
 def test_thread_has_the_token_only_with_carry(fences, db, row):

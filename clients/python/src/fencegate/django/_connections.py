@@ -18,6 +18,7 @@ from .._errors import UsageError
 from .._patch import Method, wrap
 from .._sql import left_open
 from ._cursors import CURE, close_if_broken, fenced_class, transactions
+from ._instances import watch_instances
 
 
 @functools.cache
@@ -31,6 +32,7 @@ def install() -> None:
     wrap(BaseDatabaseWrapper, "_prepare_cursor", _prepare_cursor)
     wrap(BaseDatabaseWrapper, "_commit", _commit)
     wrap(BaseDatabaseWrapper, "_rollback", _rollback)
+    watch_instances(_unfenced)
     stores.append(_Django())
 
 
