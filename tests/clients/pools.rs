@@ -1,4 +1,5 @@
-//! Runs the suite in `tests/pools`: the recipes of `docs/pools.md`, a bank on each store, drivers and queues.
+//! Runs the suites for services with a pool: `tests/libraries`, and `tests/pools` with its recipes, banks, drivers and
+//! queues.
 
 use std::process::Command;
 
@@ -10,20 +11,30 @@ const SKIPPED: i32 = 77;
 
 #[test]
 fn services_keep_their_pools_and_lose_no_update_when_workers_pause() {
-    run_suite(&[]);
+    run_suite("tests/pools/run.py", &[]);
+}
+
+#[test]
+fn java_library_passes_its_lints_and_tests_as_a_jar() {
+    run_suite("tests/libraries/java.py", &[]);
+}
+
+#[test]
+fn python_library_passes_its_tests_as_a_wheel() {
+    run_suite("tests/libraries/python.py", &[]);
 }
 
 #[test]
 #[ignore = "needs Go and Maven, and installs further drivers"]
 fn further_drivers_need_no_list_of_their_own_queries() {
-    run_suite(&["drivers", "go"]);
+    run_suite("tests/pools/run.py", &["drivers", "go"]);
 }
 
-fn run_suite(names: &[&str]) {
+fn run_suite(script: &str, names: &[&str]) {
     let mut suite = Command::new(python());
     suite
         .arg("-B")
-        .arg(pages::at("tests/pools/run.py"))
+        .arg(pages::at(script))
         .args(names)
         .env("CLUSTERS_PROGRAMS", env!("CARGO_TARGET_TMPDIR"))
         .env("FENCEGATE_BIN", gate::program())
