@@ -35,6 +35,19 @@ pub(crate) struct Report {
     /// What a new holder of its resources waits for at this moment. Gates before version 0.8 don't say it.
     #[serde(default)]
     pub(crate) wait: Option<Wait>,
+    /// Its rule has `scope: transaction`. Gates before version 0.8 don't say it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) per_transaction: Option<PerTransaction>,
+}
+
+/// What a rule with `scope: transaction` wants from each transaction.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PerTransaction {
+    pub(crate) passes_without_token: bool,
+    /// The settings or variables of a database from which it reads tokens.
+    pub(crate) token_names: Vec<String>,
+    /// Those in which the client names a resource.
+    pub(crate) resource_names: Vec<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -5,9 +5,9 @@ use crate::config::Url;
 use crate::decide::fence::Step;
 use crate::decide::proof::{Finding, NoProof};
 use crate::decide::rules::verdict::{Claims, Fault, Merged, Verdict};
-use crate::decide::rules::{Action, Miss, Mode, Rules};
+use crate::decide::rules::{Action, Miss, Mode, Rules, Scope};
 use crate::marks::keeper::{Awaited, Keeper};
-use crate::report::{Proof, Report, Resource, Wait, server_id};
+use crate::report::{PerTransaction, Proof, Report, Resource, Wait, server_id};
 use crate::wire::report::Fencing;
 
 /// Whether the token of a write with these claims is compared for all that it changes.
@@ -98,6 +98,15 @@ impl<P: Protocol> Gate<P> {
             proof: None,
             logins: self.login_kinds(),
             wait: wait(claims, &keeper),
+            per_transaction: claims
+                .rule()
+                .and_then(|index| rules.terms().nth(index))
+                .filter(|rule| rules.former().scope(rule) == Scope::Transaction)
+                .map(|rule| PerTransaction {
+                    passes_without_token: rule.may_pass_without_token(),
+                    token_names: Vec::new(),
+                    resource_names: Vec::new(),
+                }),
         }
     }
 }

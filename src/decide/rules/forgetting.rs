@@ -10,6 +10,9 @@ use std::time::Duration;
 use super::{FenceIndex, Fenced, Mode, NamePattern};
 use crate::base::TokenFormat;
 
+/// A part of the name of each resource that `fencegate verify` makes for a rule with `scope: transaction`.
+const OF_VERIFY: &str = "fencegate-verify-";
+
 /// What the rules of one configuration say about forgetting.
 #[derive(Debug, Default)]
 pub(crate) struct Forgetting {
@@ -89,6 +92,10 @@ impl Forgetting {
 
     /// `None` if the mark of this resource stays. `format` is that of the mark.
     pub(crate) fn fate(&self, resource: &str, format: TokenFormat) -> Option<Expiry<'_>> {
+        // `verify` may have got another lock service than the real holders, so its tokens must not lift a floor.
+        if resource.contains(OF_VERIFY) {
+            return None;
+        }
         let fits = |one: &&Passing| one.format.same_kind(format) && one.pattern.fits(resource);
         let mut fitting = self.passing.iter().filter(fits);
         let first = fitting.next()?;

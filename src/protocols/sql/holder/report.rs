@@ -36,6 +36,14 @@ impl<D: Dialect> Holder<'_, D> {
         if report.fencing == Fencing::Ok && rules.scope(rules.rule_of(&login)) == Scope::Transaction {
             report.refusal = Some(format!("not-allowed: {}", super::scope::TOKEN_IN_LOGIN));
         }
+        if let (Some(wanted), Some(rule)) = (&mut report.per_transaction, rules.rule_of(&login)) {
+            for (name, source) in rule.settings() {
+                match rule.fences.iter().any(|fence| fence.token == *source) {
+                    true => wanted.token_names.push(name.to_owned()),
+                    false => wanted.resource_names.push(name.to_owned()),
+                }
+            }
+        }
         report
     }
 
