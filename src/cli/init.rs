@@ -1,5 +1,6 @@
 //! `fencegate init`: reads the URLs, writes the files that `setup/` drafts for them, and prints the next commands.
 
+use std::collections::HashSet;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -11,7 +12,8 @@ use super::failed::{Failed, print};
 use super::text::plain;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::{Draft, GateTls};
-use crate::setup::init::{add_all, read};
+use crate::setup::guard::{NamedGuard, Pattern, TableName, WrongName};
+use crate::setup::init::{add_all, is_one_database, read};
 
 #[derive(clap::Args)]
 pub(super) struct Arguments {
@@ -25,6 +27,10 @@ pub(super) struct Arguments {
     /// The name of the job's lock. The gate then refuses the tokens of other locks.
     #[arg(long, value_name = "NAME", value_parser = lock_name)]
     name: Option<String>,
+    /// For a service with one pool and a lock for each row: a table and the name of a row's lock, as
+    /// `orders=order/{id}`. Give it once for each table. Each transaction then sends its own token.
+    #[arg(long, value_name = "TABLE=PATTERN", value_parser = guarded_table, conflicts_with = "name")]
+    guard: Vec<(TableName, Pattern)>,
     /// The hosts of the job, as names, addresses or networks. The gate refuses all others. If left out, only this host.
     #[arg(long, value_name = "HOST[,HOST...]", value_delimiter = ',', value_parser = networks)]
     jobs: Vec<Vec<IpNet>>,
@@ -50,6 +56,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         let store = read(text.trim(), &stores);
         stores.push(store.map_err(|why| Failed::wrong(format!("store {number}: {why}")))?);
     }
+    if !arguments.guard.is_empty() && !is_one_database(&stores) {
+        return Err(Failed::wrong(
+            "with --guard, name one store: the database in PostgreSQL or MySQL that has these tables",
+        ));
+    }
+    refuse_repeated(&arguments.guard)?;
+    draft.guards.clone_from(&arguments.guard);
     let has_password = stores.iter().any(Endpoint::has_written_password);
     let added = super::runtime()?.block_on(add_all(&mut draft, stores));
     added.map_err(|stopped| Failed::now(plain(&format!("{stopped}. Nothing was written"))))?;
@@ -106,6 +119,21 @@ fn refuse_existing(path: &Path) -> Result<(), Failed> {
         ))),
         Err(_) => Ok(()),
     }
+}
+
+fn refuse_repeated(guards: &[(TableName, Pattern)]) -> Result<(), Failed> {
+    let mut seen = HashSet::new();
+    match guards.iter().find(|(table, _)| !seen.insert(table.to_string())) {
+        Some((table, _)) => Err(Failed::wrong(format!(
+            "--guard names {table} twice, but a table has only one pattern"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn guarded_table(text: &str) -> Result<(TableName, Pattern), WrongName> {
+    let NamedGuard { table, pattern } = text.parse()?;
+    Ok((table, pattern.ok_or(WrongName::NoPattern)?))
 }
 
 fn lock_name(text: &str) -> Result<String, &'static str> {

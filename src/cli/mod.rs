@@ -10,6 +10,7 @@ mod explain;
 mod failed;
 mod fences;
 mod generate;
+mod guard;
 mod health;
 mod hold;
 mod init;
@@ -67,6 +68,8 @@ enum Verb {
     Health(health::Arguments),
     /// Run a command while it holds a lock, and give its writes the lock's number.
     Hold(hold::Arguments),
+    /// Print the SQL of triggers that refuse a change of a row without the token of that row's lock.
+    Guard(guard::Arguments),
     /// Show on your own store that a late write is refused. It takes the arguments of hold, without a command.
     Verify(verify::Arguments),
     /// Try a harmless write directly at the store, and say whether a job could go past the gate.
@@ -136,6 +139,7 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
         Verb::Explain(arguments) => explain::run(&arguments),
         Verb::Fences(arguments) => fences::run(&arguments),
         Verb::Generate(verb) => generate::run(&verb, &Arguments::command()),
+        Verb::Guard(arguments) => guard::run(arguments),
         Verb::Health(arguments) => health::run(&arguments),
         Verb::Init(arguments) => init::run(&arguments),
         Verb::Reload(arguments) => reload::run(&arguments),

@@ -7,9 +7,11 @@ use serde_json::{Value, json};
 
 use super::failed::{Failed, print};
 use super::text::{counted, plain};
-use crate::hold::Trial;
+use crate::base::url::Parts;
+use crate::hold::{Trial, Wanted};
+use crate::setup::guard::NamedGuard;
 use crate::setup::outcome::{Outcome, Severity};
-use crate::setup::verify::{Check, Conclusion, Findings, Risk, Stopped, Verification, find};
+use crate::setup::verify::{Check, Conclusion, Findings, Risk, Search, Stopped, Verification, find};
 
 #[derive(clap::Args)]
 #[command(
@@ -27,6 +29,9 @@ pub(super) struct Arguments {
     /// The beginning of the job's Redis keys, as `orders:7:`. Without Redis, that of its file names.
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     prefix: String,
+    /// A table that must have its guard, as `orders` or `orders=order/{id}`. Give it once for each table.
+    #[arg(long, value_name = "TABLE[=PATTERN]")]
+    guard: Vec<NamedGuard>,
     /// The job has no password and no keys. A store that asks for them then counts as closed.
     #[arg(long)]
     anonymous: bool,
@@ -42,7 +47,13 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
     let options = arguments.hold.with_command(vec!["fencegate-verify".into()]);
     let trial = Trial::new(&options).map_err(|stop| Failed::wrong(stop.to_string()))?;
     let runtime = super::runtime()?;
-    let places = runtime.block_on(find(&trial, &arguments.store, &arguments.prefix));
+    let search = Search {
+        stores: &arguments.store,
+        prefix: &arguments.prefix,
+        guards: &arguments.guard,
+        locks: &String::from_iter(options.locks.iter().map(without_login)),
+    };
+    let places = runtime.block_on(find(&trial, &search));
     let places = places.map_err(|error| Failed::wrong(error.to_string()))?;
     for store in places.iter().filter_map(|place| place.store.as_ref()) {
         let address = plain(&store.first().address());
@@ -71,6 +82,21 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
         Some(Stopped::Unconfirmed | Stopped::LargeStep { .. }) => super::WRONG,
         None => u8::from(!is_success),
     }))
+}
+
+/// A line that tells this lock from others. Of the URL's options, which can have passwords, only the lock's name counts.
+fn without_login(lock: &Wanted) -> String {
+    let name = lock.name.as_deref().unwrap_or_default();
+    let Some(Parts {
+        scheme, hosts, rest, ..
+    }) = Parts::split(&lock.url)
+    else {
+        return format!("{name}\n");
+    };
+    let pieces = rest
+        .split(['?', '&'])
+        .filter(|piece| piece.starts_with('/') || piece.starts_with("lock="));
+    format!("{scheme} {hosts} {} {name}\n", String::from_iter(pieces))
 }
 
 async fn with_tokens(run: &mut Verification<'_>, has_yes: bool) -> Result<(), Stopped> {
@@ -137,8 +163,9 @@ fn warn(run: &Verification<'_>) {
 }
 
 /// The name, the result and the detail of each check.
-fn rows<'f>(findings: &'f Findings<'_>) -> [[&'f str; 3]; 8] {
-    Check::ALL.map(|check| match findings.outcomes.get(&check) {
+fn rows<'f>(findings: &'f Findings<'_>) -> impl Iterator<Item = [&'f str; 3]> {
+    let checks = findings.checks().into_iter();
+    checks.map(|check| match findings.outcomes.get(&check) {
         Some(Outcome::Shown(seen)) => [check.name(), "ok", seen],
         Some(Outcome::Refuted(Severity::Warning, cure)) => [check.name(), "warning", cure],
         Some(Outcome::Refuted(Severity::Failure, cure)) => [check.name(), "fails", cure],
@@ -154,7 +181,7 @@ fn as_text(findings: &Findings<'_>) -> String {
     }
     let lines =
         rows(findings).map(|[name, result, detail]| format!("  {result:<13}{name:<14}{}\n", plain(detail)));
-    format!("{}\n{}", plain(&findings.place.shown()), lines.concat())
+    format!("{}\n{}", plain(&findings.place.shown()), String::from_iter(lines))
 }
 
 fn as_json(findings: &Findings<'_>) -> Value {
@@ -162,7 +189,7 @@ fn as_json(findings: &Findings<'_>) -> Value {
     let checks = rows(findings)
         .map(|[check, result, detail]| json!({ "check": check, "result": result, "detail": detail }));
     let resources = Vec::from_iter(place.resources().iter().map(|resource| &resource.name));
-    json!({ "place": place.shown(), "resources": resources, "checks": checks, "left": left.as_slice() })
+    json!({ "place": place.shown(), "resources": resources, "checks": Vec::from_iter(checks), "left": left.as_slice() })
 }
 
 fn last_line(conclusion: Conclusion) -> String {

@@ -67,6 +67,10 @@ pub(crate) fn read(text: &str, earlier: &[Endpoint]) -> Result<Endpoint, WrongSt
     }
 }
 
+pub(crate) fn is_one_database(urls: &[Endpoint]) -> bool {
+    matches!(urls, [url] if stores::of(url).profile().data == Data::Tables)
+}
+
 pub(crate) async fn add_all(draft: &mut Draft, stores: Vec<Endpoint>) -> Result<(), Stopped> {
     let mut servers: Vec<Server> = Vec::new();
     for store in stores {

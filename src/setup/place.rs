@@ -2,9 +2,10 @@
 
 use std::io;
 
+use super::guard::NamedGuard;
 use crate::endpoint::Endpoint;
 use crate::hold::{NoReport, OwnPort, Question, Token, leads_to};
-use crate::report::{Report, Resource};
+use crate::report::{PerTransaction, Report, Resource};
 
 /// A folder, a bucket, a database or a resource of plain TCP.
 #[derive(Clone)]
@@ -18,6 +19,10 @@ pub(crate) struct Place {
     pub(super) subject: String,
     /// The scratch object in words. `None` if no payload is sent.
     pub(crate) object: Option<String>,
+    /// The resource that `verify` names, where the rule leaves that to each transaction.
+    pub(super) own_resource: String,
+    /// The tables that must have a guard.
+    pub(super) guards: Vec<NamedGuard>,
     /// The first one gets the second token.
     pub(super) gates: Vec<Gate>,
     pub(crate) store: Option<Servers>,
@@ -64,6 +69,12 @@ impl Place {
         all
     }
 
+    /// Whether a gate lets a transaction pass that has no token, so that only a guard can stop it.
+    pub(super) fn relies_on_guards(&self) -> bool {
+        let mut rules = self.gates.iter().filter_map(Gate::per_transaction);
+        rules.any(|rule| rule.passes_without_token)
+    }
+
     /// Whether a gate has shown that this server is its upstream.
     pub(super) async fn leads_to(&self, server: &Endpoint) -> bool {
         for gate in &self.gates {
@@ -80,6 +91,10 @@ impl Place {
 impl Gate {
     pub fn report(&self) -> Option<&Report> {
         self.reports.as_ref().ok().map(|[write, _]| write)
+    }
+
+    pub fn per_transaction(&self) -> Option<&PerTransaction> {
+        self.report()?.per_transaction.as_ref()
     }
 
     pub async fn ask(&self, name: &str, deletes: bool) -> Result<Report, NoReport> {

@@ -3,6 +3,7 @@
 mod access;
 mod addresses;
 mod direct;
+mod guard;
 mod guides;
 mod init;
 mod strict;

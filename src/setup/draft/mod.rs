@@ -1,6 +1,7 @@
 //! The configuration that `init` writes, while the stores add their parts. All its paths are absolute, so that it means
 //! the same from any folder.
 
+mod service;
 mod steps;
 mod tls;
 mod yaml;
@@ -16,6 +17,7 @@ use self::steps::Steps;
 pub(crate) use self::steps::{LockStep, shell};
 pub(crate) use self::tls::GateTls;
 pub(crate) use self::yaml::{Yaml, yaml};
+use super::guard::{Pattern, TableName};
 use crate::endpoint::Endpoint;
 
 pub(crate) struct Draft {
@@ -26,6 +28,8 @@ pub(crate) struct Draft {
     /// The address at which the jobs reach the gate.
     pub ip: IpAddr,
     pub tls: Option<GateTls>,
+    /// If there are any, the draft is for a service whose transactions send their own tokens.
+    pub guards: Vec<(TableName, Pattern)>,
     /// The ports and the names that are given out.
     taken: HashSet<String>,
     admin: Yaml,
@@ -66,6 +70,7 @@ impl Draft {
             jobs,
             ip,
             tls: None,
+            guards: Vec::new(),
             taken: HashSet::new(),
             admin: Yaml::Absent,
             listeners: Vec::new(),

@@ -16,6 +16,8 @@ pub(crate) struct Steps {
     /// For `verify`.
     pub stores: Vec<String>,
     pub lock_down: Vec<String>,
+    /// The commands that install the guards.
+    pub(super) guards: Vec<String>,
     pub lock: Option<LockStep>,
     /// The job has no password for some store.
     pub is_anonymous: bool,
@@ -68,23 +70,33 @@ impl Draft {
         lines.extend(self.lends_address().then(|| LENT_ADDRESS.into()));
         lines.extend(steps.notes.clone());
         lines.extend(self.note_on_tls());
+        lines.push(format!(
+            "\n1. Start the gate on this host:\n    fencegate serve -c {file}"
+        ));
+        lines.push(match self.guards.is_empty() {
+            true => self.steps_of_job(),
+            false => self.steps_of_service(),
+        });
+        lines.join("\n")
+    }
+
+    fn steps_of_job(&self) -> String {
+        let steps = &self.steps;
         let (lock, preparation) = match &steps.lock {
             Some(lock) => (shell(&lock.url), &*lock.preparation),
             None => ("\"$LOCK_URL\"".into(), CHOOSE_LOCK),
         };
         let name = self.lock_name.as_deref().unwrap_or("job");
         let common = format!("--lock {lock} --name {name}{}", options("--via", &steps.vias));
-        lines.push(format!(
-            "\n1. Start the gate on this host:\n    fencegate serve -c {file}\n\
-             \n2. {preparation}\n\
+        format!(
+            "\n2. {preparation}\n\
              \n3. Run the job, on each of its hosts. It must take its addresses from the variables of --via:\n    fencegate hold --strict {common} -- ./job\n\
              \n4. Lock down, so that the job can't write past the gate.\n{}\n\
              \n5. See that it holds. On a host of the job, with the job's passwords:\n    fencegate verify --strict {common}{}{}",
             steps.lock_down.join("\n"),
             options("--store", &steps.stores),
             if steps.is_anonymous { " --anonymous" } else { "" },
-        ));
-        lines.join("\n")
+        )
     }
 
     fn note_on_tls(&self) -> Option<String> {
@@ -103,7 +115,7 @@ impl Draft {
     }
 }
 
-fn options(name: &str, values: &[String]) -> String {
+pub(super) fn options(name: &str, values: &[String]) -> String {
     values
         .iter()
         .map(|value| format!(" {name} {}", shell(value)))

@@ -95,6 +95,14 @@ pub(super) trait Scratch {
         None
     }
 
+    /// Whether the store itself refuses the writes of a transaction without a token. A doubt is a failure.
+    async fn check_guards(&mut self, _token: &Token) -> Outcome {
+        Outcome::failure(
+            "a write without a token passes, and --guard is only for databases; give the rule missing: deny"
+                .into(),
+        )
+    }
+
     /// Whether an upload that is cut before its commit point has no effect.
     async fn check_cut_upload(&mut self, _token: &Token) -> Result<Outcome, ClientError> {
         Ok(Outcome::Unknown("only HTTP has uploads".into()))

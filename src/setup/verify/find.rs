@@ -2,12 +2,14 @@
 
 use std::collections::HashSet;
 
+use super::own_resource;
 use crate::base::percent::encoded_path;
 use crate::clients::aws;
 use crate::endpoint::{Endpoint, Reading, UrlError};
 use crate::hold::{NoReport, Trial};
 use crate::locks::random_id;
 use crate::report::Report;
+use crate::setup::guard::NamedGuard;
 use crate::setup::place::{Gate, Place, Servers};
 use crate::setup::stores::{self, Data};
 
@@ -21,6 +23,17 @@ pub(crate) enum WrongPlaces {
         "--store {address} belongs to none of the gates. Give one --store for each store, with commas between its hosts"
     )]
     StoreWithoutGate { address: String },
+    #[error("--guard needs a --via or --catch for PostgreSQL or MySQL")]
+    GuardWithoutDatabase,
+}
+
+/// What the arguments say beside the options of `hold`.
+pub(crate) struct Search<'s> {
+    pub stores: &'s [String],
+    pub prefix: &'s str,
+    pub guards: &'s [NamedGuard],
+    /// The locks with their services, without passwords.
+    pub locks: &'s str,
 }
 
 /// A gate in the arguments.
@@ -31,31 +44,38 @@ struct Named<'n> {
     path: String,
 }
 
-pub(crate) async fn find(
-    trial: &Trial<'_>,
-    stores: &[String],
-    prefix: &str,
-) -> Result<Vec<Place>, WrongPlaces> {
-    let stores = read_stores(stores)?;
+pub(crate) async fn find(trial: &Trial<'_>, search: &Search<'_>) -> Result<Vec<Place>, WrongPlaces> {
+    let stores = read_stores(search.stores)?;
     let all = named_gates(trial);
     if all.is_empty() {
         return Err(WrongPlaces::NoGate);
     }
+    if !search.guards.is_empty() && all.iter().all(|named| data(named.url) != Data::Tables) {
+        return Err(WrongPlaces::GuardWithoutDatabase);
+    }
+    let own = own_resource::name(search.locks);
     let has_keys = all.iter().any(|named| data(named.url) == Data::Keys);
     let prefixed = if has_keys { Data::Keys } else { Data::Files };
     let id = random_id();
     let mut places: Vec<Place> = Vec::new();
     for named in &all {
-        let prefix = if data(named.url) == prefixed { prefix } else { "" };
-        let asked = named.ask(&named.path, prefix, &id).await;
+        let prefix = if data(named.url) == prefixed {
+            search.prefix
+        } else {
+            ""
+        };
+        let asked = named.ask(&named.path, prefix, &id, &own).await;
         for store in stores_of(&asked, &stores, &places, &all).await {
             let mut place = match store.map(path_of) {
                 Some(path) if named.path.is_empty() && !path.is_empty() => {
-                    named.ask(&path, prefix, &id).await
+                    named.ask(&path, prefix, &id, &own).await
                 }
                 _ => asked.clone(),
             };
             place.store = store.cloned();
+            if data(named.url) == Data::Tables {
+                place.guards = search.guards.to_vec();
+            }
             match places.iter_mut().find(|known| is_same(known, &place)) {
                 Some(known) => known.gates.append(&mut place.gates),
                 None => places.push(place),
@@ -111,8 +131,30 @@ fn named_gates<'t>(trial: &'t Trial<'_>) -> Vec<Named<'t>> {
 }
 
 impl Named<'_> {
-    async fn ask(&self, path: &str, prefix: &str, id: &str) -> Place {
-        let name = format!("{prefix}fencegate_verify_{id}");
+    async fn ask(&self, path: &str, prefix: &str, id: &str, own: &str) -> Place {
+        let about = |name| self.ask_about(path, prefix, name, own);
+        let mut place = about(format!("{prefix}fencegate_verify_{id}")).await;
+        match data(self.url) {
+            Data::Tables => {
+                let reports = place
+                    .gates
+                    .iter_mut()
+                    .flat_map(|gate| gate.reports.iter_mut().flatten());
+                reports.for_each(|report| own_resource::add_to(report, own));
+            }
+            Data::Keys if place.gates.iter().any(|gate| gate.per_transaction().is_some()) => {
+                place = about(format!("{prefix}{own}")).await;
+                let beside = about(own_resource::key_beside(prefix, own)).await;
+                if own_resource::stands_for(&beside, &place, own) {
+                    return beside;
+                }
+            }
+            Data::Keys | Data::Files | Data::Unknown => {}
+        }
+        place
+    }
+
+    async fn ask_about(&self, path: &str, prefix: &str, name: String, own: &str) -> Place {
         let subject = match data(self.url) {
             Data::Files => encoded_path(&format!("{path}/{name}")),
             Data::Keys | Data::Unknown => name.clone(),
@@ -136,6 +178,8 @@ impl Named<'_> {
             name,
             subject,
             object,
+            own_resource: own.to_owned(),
+            guards: Vec::new(),
             gates,
             store: None,
         }

@@ -15,6 +15,7 @@ pub(crate) enum Check {
     Spellings,
     Proof,
     Stranger,
+    Guard,
 }
 
 /// The results for one place.
@@ -42,7 +43,7 @@ pub(crate) enum Conclusion {
 }
 
 impl Check {
-    pub(crate) const ALL: [Check; 8] = [
+    const AT_EACH_PLACE: [Check; 8] = [
         Check::Gate,
         Check::LateWrite,
         Check::OtherGates,
@@ -63,6 +64,7 @@ impl Check {
             Check::Spellings => "spellings",
             Check::Proof => "proof",
             Check::Stranger => "stranger",
+            Check::Guard => "guard",
         }
     }
 }
@@ -75,6 +77,15 @@ impl<'p> Findings<'p> {
             has_upstream: false,
             left: None,
         }
+    }
+
+    pub(crate) fn checks(&self) -> Vec<Check> {
+        let of_guards = self.needs_guards().then_some(Check::Guard);
+        Check::AT_EACH_PLACE.into_iter().chain(of_guards).collect()
+    }
+
+    pub(super) fn needs_guards(&self) -> bool {
+        !self.place.guards.is_empty() || self.place.relies_on_guards()
     }
 
     /// The first outcome of a check stays.

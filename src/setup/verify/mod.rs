@@ -8,10 +8,11 @@ mod direct;
 mod find;
 mod findings;
 mod gates;
+mod own_resource;
 mod strangers;
 mod writes;
 
-pub(crate) use self::find::find;
+pub(crate) use self::find::{Search, find};
 pub(crate) use self::findings::{Check, Conclusion, Findings};
 use self::writes::Writes;
 use super::outcome::Outcome;
@@ -72,6 +73,7 @@ impl<'v> Verification<'v> {
 
     pub(crate) fn risk(&self, resource: &Resource) -> Option<Risk> {
         match &resource.lock {
+            _ if own_resource::is_own(resource) => None,
             _ if resource.passes_without_token => Some(Risk::WritesWithoutToken),
             Some(lock) if self.trial.lock_names.contains(lock) => None,
             _ => Some(Risk::UnknownLock),
@@ -125,7 +127,7 @@ impl<'v> Verification<'v> {
                 true => "it needs two tokens, and verify takes none with --follow, --barrier or exec:",
                 false => "an earlier check must pass first",
             };
-            for check in Check::ALL {
+            for check in findings.checks() {
                 findings.note(check, Outcome::Unknown(why.into()));
             }
         }

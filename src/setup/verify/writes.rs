@@ -39,6 +39,9 @@ impl<'w> Writes<'w> {
                 Check::CutUpload,
                 self.scratch.check_cut_upload(self.new).await.into(),
             );
+            if findings.needs_guards() {
+                findings.note(Check::Guard, self.scratch.check_guards(self.new).await);
+            }
         }
         self.clean_up().await;
     }

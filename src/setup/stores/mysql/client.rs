@@ -11,17 +11,31 @@ use crate::clients::ClientError;
 use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in, options_for};
 use crate::endpoint::{Endpoint, Login, named_file, variable};
 use crate::locks::password::{at_home, in_my_cnf, own_user, private};
+use crate::setup::guard::Product;
 use crate::setup::stores::sql::{Database, Failure, Way, login_of};
 use crate::wire::report::QUESTION_ATTRIBUTE;
 
 #[async_trait(?Send)]
 impl Database for Mysql {
-    async fn run(&self, way: Way<'_>, url: &Endpoint, statement: &str) -> Result<Vec<String>, Failure> {
+    async fn run(&self, way: Way<'_>, url: &Endpoint, statements: &[&str]) -> Result<Vec<String>, Failure> {
         let mut connection = open(way, url).await.map_err(Failure::Login)?;
-        let rows: Result<Vec<Row>, _> = connection.query(statement).await;
+        let rows = rows_of(&mut connection, statements).await;
         let _has_ended_already = connection.disconnect().await;
         let rows = rows.map_err(|error| Failure::Statement(error.into()))?;
         Ok(rows.iter().filter_map(|row| row.get_opt(0)?.ok()).collect())
+    }
+
+    fn set_for_transaction(&self, values: &[(&str, &str)]) -> String {
+        let each = values.iter().map(|(name, value)| format!("@{name} = '{value}'"));
+        format!("SET {}", Vec::from_iter(each).join(", "))
+    }
+
+    fn name_of_token_list(&self) -> &'static str {
+        "fencing_tokens"
+    }
+
+    fn product(&self) -> Product {
+        Product::Mysql
     }
 
     fn create_table(&self) -> &'static str {
@@ -31,6 +45,14 @@ impl Database for Mysql {
     fn query_about_case(&self) -> Option<&'static str> {
         Some("SELECT @@lower_case_table_names")
     }
+}
+
+async fn rows_of(connection: &mut Conn, statements: &[&str]) -> mysql_async::Result<Vec<Row>> {
+    let mut rows = Vec::new();
+    for statement in statements {
+        rows.append(&mut connection.query(*statement).await?);
+    }
+    Ok(rows)
 }
 
 async fn open(way: Way<'_>, url: &Endpoint) -> Result<Conn, ClientError> {

@@ -4,7 +4,7 @@ use std::io;
 
 use super::Mysql;
 use crate::endpoint::Endpoint;
-use crate::setup::draft::{Draft, yaml};
+use crate::setup::draft::{Draft, shell, yaml};
 use crate::setup::stores::drafting::{source_for_store, takes_any_password};
 use crate::setup::stores::sql::Account;
 
@@ -29,7 +29,7 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
     let first = &accounts[0];
     let name = draft.unique("mysql");
     let resource = draft.resource(format!("{name}/{}", first.databases[0]), facts[0].server.clone());
-    let fence = yaml! { resource: resource, token: yaml! { connection_attribute: "fencing_token" } };
+    let fence = draft.database_fence(&resource, "connection_attribute", "fencing_");
     let rule = |account: &Account<'_>| {
         yaml! { name: draft.unique("job"), match: yaml! { user: &*account.user } }.and(fence.clone())
     };
@@ -44,6 +44,22 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
             &lock_down(account, facts).await?,
         );
     }
+    let program = match &facts[0].product {
+        Some(product) if product.starts_with("MariaDB") => "mariadb",
+        _ => "mysql",
+    };
+    let tls = if draft.tls.is_some() && program == "mariadb" {
+        " --ssl"
+    } else {
+        ""
+    };
+    draft.install_guards(program, &listener, |host, port| {
+        format!(
+            "{program} --protocol=tcp{tls} -h {host} -P {port} -u {} -D {}",
+            shell(&first.user),
+            shell(&first.databases[0])
+        )
+    });
     offer_lock(draft, first, &facts[0].hosts).await;
     Ok(())
 }

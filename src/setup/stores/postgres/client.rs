@@ -12,21 +12,22 @@ use crate::endpoint::{Endpoint, Login, named_file, variable};
 use crate::hold::OwnPort;
 use crate::locks::password::{at_home, in_pgpass, own_user, private};
 use crate::net::as_libpq::check_pair;
+use crate::setup::guard::Product;
 use crate::setup::stores::sql::{Database, Failure, Way, login_of};
 use crate::wire::report::QUESTION_OPTION;
 
 #[async_trait(?Send)]
 impl Database for Postgres {
-    async fn run(&self, way: Way<'_>, url: &Endpoint, statement: &str) -> Result<Vec<String>, Failure> {
+    async fn run(&self, way: Way<'_>, url: &Endpoint, statements: &[&str]) -> Result<Vec<String>, Failure> {
         let Way::Through { port, question } = way else {
             let port = &OwnPort::without_token(url)
                 .map_err(|error| Failure::Login(ClientError::Unreachable(error)))?;
             return self
-                .run(Way::Through { port, question: None }, url, statement)
+                .run(Way::Through { port, question: None }, url, statements)
                 .await;
         };
         let mut connection = open(port, url, question).await.map_err(Failure::Login)?;
-        let messages = connection.client.simple_query(statement).await;
+        let messages = answers_to(&connection, statements).await;
         connection.ends_gracefully = true;
         let first = |message| match message {
             SimpleQueryMessage::Row(row) => row.try_get(0).ok()?.map(str::to_owned),
@@ -34,6 +35,21 @@ impl Database for Postgres {
         };
         let messages = messages.map_err(|error| Failure::Statement(error.into()))?;
         Ok(messages.into_iter().filter_map(first).collect())
+    }
+
+    fn set_for_transaction(&self, values: &[(&str, &str)]) -> String {
+        let each = values
+            .iter()
+            .map(|(name, value)| format!("SET LOCAL {name} = '{value}'"));
+        Vec::from_iter(each).join("; ")
+    }
+
+    fn name_of_token_list(&self) -> &'static str {
+        "fencegate.tokens"
+    }
+
+    fn product(&self) -> Product {
+        Product::Postgres
     }
 
     /// Logical replication would stop at a row of a table that the subscriber lacks.
@@ -44,6 +60,17 @@ impl Database for Postgres {
     fn query_about_case(&self) -> Option<&'static str> {
         None
     }
+}
+
+async fn answers_to(
+    connection: &Connection,
+    statements: &[&str],
+) -> Result<Vec<SimpleQueryMessage>, tokio_postgres::Error> {
+    let mut messages = Vec::new();
+    for statement in statements {
+        messages.extend(connection.client.simple_query(statement).await?);
+    }
+    Ok(messages)
 }
 
 async fn open(port: &OwnPort, url: &Endpoint, question: Option<&str>) -> Result<Connection, ClientError> {

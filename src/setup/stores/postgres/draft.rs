@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::Postgres;
 use super::demand::Demand;
 use crate::endpoint::Endpoint;
-use crate::setup::draft::{Draft, Yaml, yaml};
+use crate::setup::draft::{Draft, Yaml, shell, yaml};
 use crate::setup::stores::drafting::{grouped, source_for_store, takes_any_password};
 use crate::setup::stores::sql::Account;
 
@@ -72,6 +72,13 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
             &lock_down,
         );
     }
+    draft.install_guards("postgres", &listener, |host, port| {
+        format!(
+            "psql -v ON_ERROR_STOP=1 -h {host} -p {port} -U {} -d {}",
+            shell(&first.user),
+            shell(&first.databases[0])
+        )
+    });
     // Each account that may connect could take the lock.
     let statements = format!(
         "CREATE DATABASE \"{0}\" OWNER \"{1}\";\n    REVOKE ALL ON DATABASE \"{0}\" FROM PUBLIC;",
@@ -123,7 +130,7 @@ impl Reach {
                 databases.join(", ")
             ));
         }
-        let fence = yaml! { resource: resource, token: yaml! { startup_option: "fencegate.token" } };
+        let fence = draft.database_fence(resource, "startup_option", "fencegate.");
         let mut rule = |name, database: Option<&str>| {
             yaml! { name: draft.unique(name), match: yaml! { user: &*account.user, database: database } }
         };

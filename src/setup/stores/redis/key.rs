@@ -4,6 +4,7 @@ use async_trait::async_trait;
 
 use super::client::Client;
 use crate::clients::{ClientError, Rejection};
+use crate::decide::rules::BY_LOCK;
 use crate::hold::Token;
 use crate::net::{Stream, dial};
 use crate::setup::place::{Gate, Place};
@@ -50,18 +51,33 @@ impl Key<'_> {
         token: Option<&Token>,
         words: &[&str],
     ) -> Result<Value, ClientError> {
-        let port = gate.port(token)?;
+        let is_per_transaction = gate.per_transaction().is_some();
+        let port = gate.port(token.filter(|_| !is_per_transaction))?;
         let send = async |number: u16| {
             let stream = Stream::tcp(dial(("127.0.0.1", number)).await?);
             let mut redis = Client::open(stream, &gate.url).await;
             if !matches!(&*self.0.path, "" | "0") {
                 redis.ask(&["SELECT", &self.0.path]).await?;
             }
-            redis.ask(words).await
+            match token.filter(|_| is_per_transaction) {
+                Some(token) => in_transaction(&mut redis, token, words).await,
+                None => redis.ask(words).await,
+            }
         };
         match send(port.number).await {
             Err(error) if let Some(Rejection::Moved(number)) = error.rejection() => send(number).await,
             reply => reply,
         }
     }
+}
+
+/// Returns the reply to `EXEC`.
+async fn in_transaction(redis: &mut Client, token: &Token, words: &[&str]) -> Result<Value, ClientError> {
+    redis.ask(&["MULTI"]).await?;
+    match token.shown() {
+        list if list.contains('=') => redis.ask(&["FENCE", BY_LOCK, "TOKENS", list]).await?,
+        number => redis.ask(&["FENCE", number]).await?,
+    };
+    redis.ask(words).await?;
+    redis.ask(&["EXEC"]).await
 }

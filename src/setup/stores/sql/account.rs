@@ -135,7 +135,7 @@ impl<'u> Account<'u> {
         let url = self
             .database
             .with_account(&self.server.with_place(database), &mut Vec::new());
-        Ok(self.database.run(Way::ToStore, &url, statement).await?)
+        Ok(self.database.run(Way::ToStore, &url, &[statement]).await?)
     }
 
     fn lacks_password(&self, error: &ClientError) -> bool {

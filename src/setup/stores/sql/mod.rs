@@ -2,6 +2,7 @@
 
 mod account;
 mod table;
+mod transaction;
 
 use async_trait::async_trait;
 
@@ -12,13 +13,23 @@ use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login, UrlError};
 use crate::hold::OwnPort;
 use crate::report::{Proof, Report};
+use crate::setup::guard::Product;
 use crate::setup::place::Gate;
 use crate::wire::report::PROOF;
 
 #[async_trait(?Send)]
 pub(super) trait Database: Store {
-    /// Logs in, runs one statement, and ends the session. Returns the first value of each row.
-    async fn run(&self, way: Way<'_>, url: &Endpoint, statement: &str) -> Result<Vec<String>, Failure>;
+    /// Logs in, runs the statements up to the first error, and ends the session. Returns the first value of each row.
+    async fn run(&self, way: Way<'_>, url: &Endpoint, statements: &[&str]) -> Result<Vec<String>, Failure>;
+
+    /// The text that gives these names their values in an open transaction. None of them needs an escape.
+    fn set_for_transaction(&self, values: &[(&str, &str)]) -> String;
+
+    /// Where a transaction presents the tokens of several locks.
+    fn name_of_token_list(&self) -> &'static str;
+
+    /// Whose catalogue it has.
+    fn product(&self) -> Product;
 
     /// The words before the name of a new scratch table.
     fn create_table(&self) -> &'static str;
@@ -66,7 +77,7 @@ pub(super) async fn proof(database: &dyn Database, gate: &Gate) -> Result<Option
         port: &gate.port(None)?,
         question: Some(PROOF),
     };
-    match database.run(way, &gate.url, "SELECT 1").await {
+    match database.run(way, &gate.url, &["SELECT 1"]).await {
         Err(Failure::Login(ClientError::Rejected { message, .. }))
             if let Some(report) = Report::read(&message) =>
         {

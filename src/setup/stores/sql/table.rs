@@ -1,10 +1,12 @@
-//! The scratch table of `verify`. A user who may create none only logs in, and the gate compares the token there.
+//! The scratch table of `verify`. A user who may create none only presents the tokens, and the gate compares them.
 
 use async_trait::async_trait;
 
+use super::transaction::presentation;
 use super::{Database, Failure, Way};
 use crate::clients::{ClientError, Rejection, in_time};
 use crate::hold::Token;
+use crate::setup::guard::NamedGuard;
 use crate::setup::outcome::Outcome;
 use crate::setup::place::{Gate, Place};
 use crate::setup::stores::spelling::{self, FOLD, other_case};
@@ -27,6 +29,9 @@ impl Scratch for Table<'_> {
         self.exists = self.write(&self.place.gates[0], token, &statement).await?;
         Ok(match self.exists {
             true => Created::Object,
+            false if self.place.gates[0].per_transaction().is_some() => {
+                Created::Nothing("The user may create no table, so only the tokens were tried")
+            }
             false => Created::Nothing("The user may create no table, so only the logins were tried"),
         })
     }
@@ -61,6 +66,20 @@ impl Scratch for Table<'_> {
         let other = (other_case(&self.place.path), FOLD);
         spelling::check(self.place, &[other], async |_| Ok(true)).await
     }
+
+    async fn check_guards(&mut self, token: &Token) -> Outcome {
+        if self.place.guards.is_empty() {
+            return Outcome::failure(NO_GUARD_NAMED.into());
+        }
+        let mut tries = Vec::new();
+        // Gates can lead to different servers.
+        for gate in &self.place.gates {
+            if tries.is_empty() || gate.report().is_some_and(|report| !report.is_standby) {
+                tries.push(self.guards_behind(gate, token).await);
+            }
+        }
+        Outcome::worst(tries)
+    }
 }
 
 impl<'p> Table<'p> {
@@ -69,6 +88,25 @@ impl<'p> Table<'p> {
             database,
             place,
             exists: false,
+        }
+    }
+
+    async fn guards_behind(&self, gate: &Gate, token: &Token) -> Outcome {
+        let product = self.database.product();
+        let mut shown = Vec::new();
+        let mut flaws = Vec::new();
+        for named @ NamedGuard { table, .. } in &self.place.guards {
+            let asking =
+                async { Ok::<_, ClientError>(self.run(gate, token, &product.question(table)).await?) };
+            match in_time(asking).await.map(|rows| product.judge(named, &rows)) {
+                Ok(Ok(policy)) => shown.push(format!("{table} needs the lock {policy}")),
+                Ok(Err(flaw)) => flaws.push(format!("{table}: {flaw}")),
+                Err(error) => flaws.push(format!("{table}: its guard can't be read: {error}")),
+            }
+        }
+        match flaws.is_empty() {
+            true => Outcome::Shown(shown.join("; ")),
+            false => Outcome::failure(flaws.join(". ")),
         }
     }
 
@@ -86,10 +124,18 @@ impl<'p> Table<'p> {
     }
 
     async fn run(&self, gate: &Gate, token: &Token, statement: &str) -> Result<Vec<String>, Failure> {
-        let port = &token
-            .port(&gate.url)
-            .map_err(|error| Failure::Login(ClientError::Unreachable(error)))?;
+        let unsent = |error| Failure::Login(ClientError::Unreachable(error));
+        let wanted = gate.per_transaction();
+        let port = &gate.port(wanted.is_none().then_some(token)).map_err(unsent)?;
         let way = Way::Through { port, question: None };
-        self.database.run(way, &gate.url, statement).await
+        let Some(wanted) = wanted else {
+            return self.database.run(way, &gate.url, &[statement]).await;
+        };
+        let first = presentation(self.database, self.place, wanted, token).map_err(unsent)?;
+        let statements = ["START TRANSACTION", &first, statement, "COMMIT"];
+        self.database.run(way, &gate.url, &statements).await
     }
 }
+
+const NO_GUARD_NAMED: &str = "a transaction without a token passes the gate, so only a guard can stop it; name each \
+    protected table with --guard TABLE, or give the rule missing: deny";

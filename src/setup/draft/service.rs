@@ -1,0 +1,68 @@
+//! What `--guard` changes in a draft: the service takes its own locks, and each transaction names its resource.
+
+use super::steps::options;
+use super::{Draft, Yaml, shell, yaml};
+
+impl Draft {
+    /// The keys of a database's rule that say what it fences. The gate's names in `source` begin with `prefix`.
+    pub fn database_fence(&self, resource: &str, source: &'static str, prefix: &str) -> Yaml {
+        let from_client = |word| yaml! {}.with(source, format!("{prefix}{word}"));
+        if self.guards.is_empty() {
+            return yaml! { resource: resource, token: from_client("token") };
+        }
+        yaml! {
+            scope: "transaction",
+            resource: from_client("resource"),
+            token: from_client("token"),
+            missing: Yaml::from("pass").commented("only tables with a guard are protected"),
+            forget_after: Yaml::from("1h").commented("much longer than a lock is waited for and held"),
+        }
+    }
+
+    /// `client` gives the command that runs its input at a host and a port.
+    pub fn install_guards(&mut self, product: &str, listener: &str, client: impl Fn(&str, &str) -> String) {
+        let (host, port) = listener.rsplit_once(':').expect("a listener has a port");
+        let client = client(host.trim_matches(['[', ']']), port);
+        for (table, pattern) in &self.guards {
+            let words = [table.to_string(), pattern.to_string()];
+            let end_of_options = if words.iter().any(|word| word.starts_with('-')) {
+                " --"
+            } else {
+                ""
+            };
+            let words = words.map(|word| shell(&word)).join(" ");
+            self.steps.guards.push(format!(
+                "    fencegate guard {product}{end_of_options} {words} | {client}"
+            ));
+        }
+    }
+
+    /// The guards come after the lock-down, because that renames the account under which MySQL runs a trigger.
+    pub(super) fn steps_of_service(&self) -> String {
+        let steps = &self.steps;
+        let guards = self.guards.iter().map(|(table, pattern)| {
+            let value = format!("{table}={pattern}");
+            format!(
+                " --guard{}{}",
+                if value.starts_with('-') { '=' } else { ' ' },
+                shell(&value)
+            )
+        });
+        format!(
+            "\n2. Let the service send its locks' tokens, as docs/pools.md shows. They must all come from one lock service. \
+             Give its pool the gate's address:\n    export {}\n\
+             \n3. Lock down, so that the service can't write past the gate.\n{}\n\
+             \n4. Guard the tables. Until then, a write that forgets its lock passes. Put this SQL into a migration, or run it on \
+             a host of the service. docs/lock-down.md names the rights that it needs:\n{}\n\
+             \n5. See that it holds. On a host of the service, with its passwords, and with its lock service in LOCK_URL, such as \
+             redis://HOST or zookeeper://HOST:2181:\n    \
+             fencegate verify --strict --lock \"$LOCK_URL\" --name fencegate-verify{}{}{}",
+            shell(&steps.vias.concat()),
+            steps.lock_down.join("\n"),
+            steps.guards.join("\n"),
+            options("--via", &steps.vias),
+            options("--store", &steps.stores),
+            String::from_iter(guards),
+        )
+    }
+}

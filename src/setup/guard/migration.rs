@@ -1,0 +1,117 @@
+//! The statements of a guard as a file: plain SQL, or a migration of Django or Alembic.
+
+use super::{Guard, Product, fingerprint};
+
+pub(crate) struct Migration {
+    product: Product,
+    forward: Vec<String>,
+    backward: Vec<String>,
+}
+
+impl Migration {
+    pub fn installing(product: Product, guard: &Guard) -> Migration {
+        Migration {
+            product,
+            forward: product.install(guard),
+            backward: product.remove(&guard.table),
+        }
+    }
+
+    pub fn reverse(&mut self) {
+        std::mem::swap(&mut self.forward, &mut self.backward);
+    }
+
+    pub fn sql(&self) -> String {
+        let ended = |statement: &String| match self.product != Product::Postgres && statement.contains(';') {
+            true => format!("DELIMITER //\n{statement}//\nDELIMITER ;\n"),
+            false => format!("{statement};\n"),
+        };
+        format!(
+            "-- {TITLE}\n{}",
+            String::from_iter(self.forward.iter().map(ended))
+        )
+    }
+
+    /// `after` is an app and one of its migrations. Django sends each statement of a list as it is.
+    pub fn django(&self, after: Option<(&str, &str)>) -> String {
+        let dependencies = match after {
+            Some((app, name)) => format!("[({}, {})]", python_text(app), python_text(name)),
+            None => r#"[]  # Name the last migration, as ("shop", "0001_initial")."#.into(),
+        };
+        format!(
+            r#""""{TITLE}"""
+
+from django.db import migrations
+
+DEPENDENCIES: list[tuple[str, str]] = {dependencies}
+
+{}
+OPERATIONS = [migrations.RunSQL([*FORWARD], [*BACKWARD])]
+
+
+class Migration(migrations.Migration):
+    dependencies = DEPENDENCIES
+    operations = OPERATIONS
+"#,
+            self.python_lists()
+        )
+    }
+
+    pub fn alembic(&self, after: Option<&str>) -> String {
+        let lists = self.python_lists();
+        let down_revision = after.map_or("None  # Name the last revision.".into(), python_text);
+        let revision = fingerprint(&format!("{down_revision}{lists}"));
+        format!(
+            r#""""{TITLE}"""
+
+from alembic import op
+
+revision: str = "{revision}"
+down_revision: str | None = {down_revision}
+
+{lists}
+
+
+def upgrade() -> None:
+    run(FORWARD)
+
+
+def downgrade() -> None:
+    run(BACKWARD)
+
+
+def run(statements: list[str]) -> None:
+    for statement in statements:
+        # SQLAlchemy would take :name for a parameter.
+        op.execute(statement.replace(":", "\\:"))
+"#
+        )
+    }
+
+    fn python_lists(&self) -> String {
+        let entries = |statements: &[String]| {
+            String::from_iter(
+                statements
+                    .iter()
+                    .map(|one| format!("    {},\n", python_text(one))),
+            )
+        };
+        format!(
+            "FORWARD = [\n{}]\nBACKWARD = [\n{}]",
+            entries(&self.forward),
+            entries(&self.backward)
+        )
+    }
+}
+
+fn python_text(text: &str) -> String {
+    let quotes = if text.contains('\n') { r#"""""# } else { "\"" };
+    let escape = |sign: char| match sign {
+        '\\' | '"' => format!("\\{sign}"),
+        '\n' | ' '..='~' => sign.into(),
+        _ => format!("\\U{:08x}", u32::from(sign)),
+    };
+    format!("{quotes}{}{quotes}", String::from_iter(text.chars().map(escape)))
+}
+
+const TITLE: &str = "Made by fencegate guard. Don't edit the SQL: fencegate verify compares it.";

@@ -1,0 +1,192 @@
+//! The guard: triggers that refuse a change of a row unless the transaction has presented a token for that row's
+//! resource. This module writes their SQL, and judges what a server's catalogue says about them. It sends nothing.
+//!
+//! The code of each trigger has a label with its [`Policy`]. `verify` writes that code again from the label, and
+//! compares the two. So after a change of a `body.sql`, it reports each installed guard as changed.
+
+mod migration;
+mod mysql;
+mod names;
+mod postgres;
+
+use std::fmt;
+use std::str::FromStr;
+
+use percent_encoding::{AsciiSet, utf8_percent_encode};
+use ring::digest::{SHA256, digest};
+
+pub(crate) use self::migration::Migration;
+pub(crate) use self::names::{Pattern, TableName, WrongName};
+use crate::base::{hex, percent};
+
+/// The guard of one table.
+pub(crate) struct Guard {
+    pub table: TableName,
+    pub policy: Policy,
+}
+
+/// Which lock a change needs.
+pub(crate) struct Policy {
+    pub pattern: Pattern,
+    pub covers_inserts: bool,
+}
+
+/// `TABLE` or `TABLE=PATTERN`.
+#[derive(Clone)]
+pub(crate) struct NamedGuard {
+    pub table: TableName,
+    pub pattern: Option<Pattern>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Product {
+    Postgres,
+    Mysql,
+    Mariadb,
+}
+
+/// Why a table is not known to be guarded.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Flaw {
+    #[error("this login finds no such table; write its name as the catalogue has it")]
+    NoTable,
+    #[error("it has no guard; {INSTALL}")]
+    Missing,
+    #[error("it has no guard, or this login lacks the right TRIGGER to see it; {INSTALL}")]
+    MissingOrHidden,
+    #[error("its guard lacks the trigger {0}; {INSTALL}")]
+    Incomplete(String),
+    #[error("the trigger {0} is disabled; {INSTALL}")]
+    Disabled(String),
+    #[error("the trigger {0} has been changed; {INSTALL}")]
+    Changed(String),
+    #[error("its guard is for another pattern, {0}; {INSTALL}")]
+    OtherPattern(String),
+    #[error("its guard reads the column {0}, which is gone; {INSTALL}")]
+    NoColumn(String),
+    #[error(
+        "the catalogue garbles the code of a trigger that reads a column with ` in its name; rename that column"
+    )]
+    Garbled,
+    #[error("its engine can't roll back a refused change; use InnoDB")]
+    NoRollback,
+    #[error(
+        "{0} is set for this login's sessions, so the guard lets changes pass; remove that from the settings of the \
+         role, the database and the server"
+    )]
+    TurnedOff(String),
+    #[error("the server's catalogue can't be read: {0}")]
+    Unreadable(#[from] serde_json::Error),
+}
+
+impl Product {
+    /// The statements that install the guard, or replace the table's present one.
+    fn install(self, guard: &Guard) -> Vec<String> {
+        match self {
+            Product::Postgres => vec![postgres::install(guard)],
+            Product::Mysql | Product::Mariadb => mysql::install(guard, self),
+        }
+    }
+
+    fn remove(self, table: &TableName) -> Vec<String> {
+        match self {
+            Product::Postgres => vec![postgres::remove(table)],
+            Product::Mysql | Product::Mariadb => mysql::remove(table),
+        }
+    }
+
+    /// A query that reads only the catalogue and the session's settings. Each row is one text of JSON.
+    pub(super) fn question(self, table: &TableName) -> String {
+        match self {
+            Product::Postgres => postgres::question(table),
+            Product::Mysql | Product::Mariadb => mysql::question(table),
+        }
+    }
+
+    /// What the table's guard enforces, from the answer to [`Product::question`].
+    pub(super) fn judge(self, named: &NamedGuard, rows: &[String]) -> Result<Policy, Flaw> {
+        let policy = match self {
+            Product::Postgres => postgres::judge(rows)?,
+            Product::Mysql | Product::Mariadb => mysql::judge(rows)?,
+        };
+        match &named.pattern {
+            Some(wanted) if wanted.parts != policy.pattern.parts => {
+                Err(Flaw::OtherPattern(policy.pattern.to_string()))
+            }
+            _ => Ok(policy),
+        }
+    }
+}
+
+impl Policy {
+    /// It has no character that needs an escape in a string of SQL.
+    fn label(&self) -> String {
+        const ENCODED: &AsciiSet = &percent::ENCODED
+            .remove(b'/')
+            .remove(b':')
+            .remove(b'{')
+            .remove(b'}');
+        let pattern = self.pattern.to_string();
+        let option = if self.covers_inserts { INSERTS } else { "" };
+        format!("{}{option}", utf8_percent_encode(&pattern, ENCODED))
+    }
+
+    /// Reads the label in a trigger's code.
+    fn of_body(body: &str) -> Option<Policy> {
+        let (label, _) = body.rsplit_once("policy TEXT DEFAULT '")?.1.split_once('\'')?;
+        let pattern = percent::decoded(label.trim_end_matches(INSERTS))?;
+        Some(Policy {
+            pattern: str::from_utf8(&pattern).ok()?.parse().ok()?,
+            covers_inserts: label.ends_with(INSERTS),
+        })
+    }
+}
+
+impl fmt::Display for Policy {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let inserts = if self.covers_inserts { "also" } else { "not" };
+        write!(out, "{} ({inserts} for INSERT)", self.pattern)
+    }
+}
+
+impl FromStr for NamedGuard {
+    type Err = WrongName;
+
+    fn from_str(mut text: &str) -> Result<NamedGuard, WrongName> {
+        let table = TableName::take(&mut text, &['.', '='])?;
+        let pattern = match text {
+            "" => None,
+            _ => Some(text.strip_prefix('=').ok_or(WrongName::Table)?.parse()?),
+        };
+        Ok(NamedGuard { table, pattern })
+    }
+}
+
+/// A name of at most 54 bytes that needs no quotes. `identity` tells apart tables whose names look alike in it.
+fn object_name(table: &TableName, identity: &str) -> String {
+    let letters = table
+        .name
+        .chars()
+        .filter(|sign| sign.is_ascii_alphanumeric() || *sign == '_');
+    let start = String::from_iter(letters.take(25)).to_ascii_lowercase();
+    format!("{PREFIX}{start}_{}", fingerprint(identity))
+}
+
+pub(super) fn fingerprint(text: &str) -> String {
+    hex(&digest(&SHA256, text.as_bytes()).as_ref()[..6])
+}
+
+/// Editors change indents and line ends. No pattern is affected, because [`is_plain`] takes no white space.
+fn is_same_code(one: &str, other: &str) -> bool {
+    one.split_ascii_whitespace().eq(other.split_ascii_whitespace())
+}
+
+/// Whether each server, driver and migration tool leaves this character alone between quotes.
+fn is_plain(sign: char) -> bool {
+    sign.is_ascii_alphanumeric() || "_-./:".contains(sign)
+}
+
+/// The beginning of the name of each trigger and function.
+const PREFIX: &str = "fencegate_guard_";
+const INSERTS: &str = " --inserts";
+const INSTALL: &str = "run the SQL of `fencegate guard`";

@@ -1,0 +1,224 @@
+//! The guard in MySQL and MariaDB. Their DDL can't be rolled back, so all checks come before the first change.
+//!
+//! The old row is checked before its change. The new row is checked after it, when no other trigger can alter the key
+//! and `AUTO_INCREMENT` has its value.
+
+mod installed;
+
+pub(super) use self::installed::{judge, question};
+use super::names::{Part, Spelling};
+use super::{Guard, PREFIX, Pattern, Policy, Product, TableName, is_plain, object_name};
+use crate::base::hex;
+
+/// One of the guard's triggers.
+struct Hook {
+    suffix: &'static str,
+    timing: &'static str,
+    event: &'static str,
+}
+
+pub(super) fn install(Guard { table, policy }: &Guard, product: Product) -> Vec<String> {
+    let target = table.qualify(&table.name, identifier);
+    let can_replace = product == Product::Mariadb;
+    let mut statements = vec![check_table(table), check_not_renamed(table)];
+    statements.extend(policy.pattern.columns().map(|column| check_column(table, column)));
+    // A trigger keeps the mode in which it was made.
+    statements.push("SET @mode_before_guard = @@sql_mode, sql_mode = 'NO_ENGINE_SUBSTITUTION'".into());
+    // No write may come between a DROP and its CREATE.
+    statements.extend((!can_replace).then(|| format!("LOCK TABLES {target} WRITE")));
+    for hook @ Hook { timing, event, .. } in &HOOKS {
+        if !(can_replace && hook.serves(policy)) {
+            statements.push(hook.removal(table));
+        }
+        if hook.serves(policy) {
+            statements.push(format!(
+                "{} TRIGGER {} {timing} {event} ON {target} FOR EACH ROW\n{}",
+                if can_replace {
+                    "CREATE OR REPLACE"
+                } else {
+                    "CREATE"
+                },
+                hook.name(table),
+                hook.body(policy).trim_end()
+            ));
+        }
+    }
+    statements.extend((!can_replace).then(|| "UNLOCK TABLES".into()));
+    statements.push("SET sql_mode = @mode_before_guard".into());
+    statements
+}
+
+pub(super) fn remove(table: &TableName) -> Vec<String> {
+    let mut statements = Vec::from_iter(HOOKS.iter().map(|hook| hook.removal(table)));
+    statements.push(check_not_renamed(table));
+    statements
+}
+
+impl Hook {
+    const fn new(suffix: &'static str, timing: &'static str, event: &'static str) -> Hook {
+        Hook {
+            suffix,
+            timing,
+            event,
+        }
+    }
+
+    fn serves(&self, policy: &Policy) -> bool {
+        policy.covers_inserts || self.event != "INSERT"
+    }
+
+    fn name(&self, table: &TableName) -> String {
+        table.qualify(
+            &format!("{}_{}", object_name(table, &table.name), self.suffix),
+            identifier,
+        )
+    }
+
+    fn removal(&self, table: &TableName) -> String {
+        format!("DROP TRIGGER IF EXISTS {}", self.name(table))
+    }
+
+    /// It has no comment, no escape and no `_utf8mb4`, because the catalogue would not show them.
+    fn body(&self, policy: &Policy) -> String {
+        let row = if self.timing == "BEFORE" { "OLD" } else { "NEW" };
+        format!(
+            include_str!("body.sql"),
+            resource = resource(&policy.pattern, row),
+            label = policy.label(),
+            event = self.event,
+        )
+    }
+}
+
+fn resource(pattern: &Pattern, row: &str) -> String {
+    let parts = pattern.parts.iter().map(|part| match part {
+        Part::Text(text) => bytes(text),
+        Part::Column(name, spelling) => spelled(&format!("{row}.{}", identifier(name)), *spelling),
+    });
+    format!("CONCAT({})", Vec::from_iter(parts).join(", "))
+}
+
+fn spelled(value: &str, spelling: Spelling) -> String {
+    let text = format!("CONVERT({value} USING utf8mb4)");
+    let spelled = match spelling {
+        Spelling::Plain => text,
+        Spelling::Hex => format!("LOWER(HEX({value}))"),
+        Spelling::Uuid => {
+            let digits = format!("LOWER(IF(LENGTH({value}) = 16, HEX({value}), REPLACE({text}, '-', '')))");
+            [9, 14, 19, 24]
+                .iter()
+                .fold(digits, |text, at| format!("INSERT({text}, {at}, 0, '-')"))
+        }
+    };
+    format!("CAST({spelled} AS BINARY)")
+}
+
+fn check_table(table: &TableName) -> String {
+    let condition = format!(
+        "EXISTS (SELECT 1 FROM information_schema.TABLES JOIN information_schema.ENGINES USING (ENGINE)\n    \
+         WHERE {} AND TRANSACTIONS = 'YES')",
+        is_about(table)
+    );
+    demand(
+        &condition,
+        &format!(
+            "there is no table {} with transactions (InnoDB)",
+            shown(&table.name)
+        ),
+    )
+}
+
+/// The triggers keep their names when their table is renamed. A new table with the old name would take them away.
+fn check_not_renamed(table: &TableName) -> String {
+    let triggers = format!(
+        "FROM information_schema.TRIGGERS WHERE EVENT_OBJECT_SCHEMA = {}",
+        schema(table)
+    );
+    let has_name = format!("LOCATE('{}', TRIGGER_NAME) = 1", object_name(table, &table.name));
+    let condition = format!(
+        "(SELECT COUNT(*), COUNT(*) {triggers}\n    AND {has_name})\n  \
+         = (SELECT COUNT(*), COUNT(IF({has_name}, 1, NULL))\n    {triggers}\n    \
+         AND EVENT_OBJECT_TABLE = {} AND LOCATE('{PREFIX}', TRIGGER_NAME) = 1)",
+        literal(&table.name)
+    );
+    demand(
+        &condition,
+        "a guarded table was renamed. First remove its guard under the old name",
+    )
+}
+
+/// Only types with one text under all settings pass.
+fn check_column(table: &TableName, (name, spelling): (&str, Spelling)) -> String {
+    let (fits, types) = match spelling {
+        Spelling::Plain => (
+            "CHARACTER_SET_NAME <> 'binary' OR DATA_TYPE IN ('tinyint', 'smallint', 'mediumint', 'int', 'bigint', 'decimal', 'uuid', 'date')",
+            "an exact number or text or date. For bytes write {COLUMN:hex} or {COLUMN:uuid}",
+        ),
+        Spelling::Hex => (
+            "DATA_TYPE IN ('binary', 'varbinary', 'tinyblob', 'blob', 'mediumblob', 'longblob')",
+            "bytes",
+        ),
+        Spelling::Uuid => (
+            "COLUMN_TYPE IN ('uuid', 'binary(16)', 'varbinary(16)') OR DATA_TYPE IN ('char', 'varchar')",
+            "a UUID",
+        ),
+    };
+    let condition = format!(
+        "EXISTS (SELECT 1 FROM information_schema.COLUMNS\n    WHERE {} AND {}\n    AND ({fits}))",
+        is_about(table),
+        // The catalogue's own comparison may ignore accents and spaces at the end.
+        format_args!("HEX(LOWER(COLUMN_NAME)) = HEX(LOWER({}))", literal(name))
+    );
+    demand(
+        &condition,
+        &format!("the table has no column {} with {types}", shown(name)),
+    )
+}
+
+/// Outside a routine, MySQL has no `IF` around a `SIGNAL`. But its error for a wrong mode repeats the value, up to a comma.
+fn demand(condition: &str, complaint: &str) -> String {
+    format!("SET sql_mode = IF({condition},\n  @@sql_mode, 'fencegate guard: {complaint}')")
+}
+
+fn is_about(table: &TableName) -> String {
+    format!(
+        "TABLE_SCHEMA = {} AND TABLE_NAME = {}",
+        schema(table),
+        literal(&table.name)
+    )
+}
+
+fn schema(table: &TableName) -> String {
+    table.schema.as_deref().map_or("DATABASE()".into(), literal)
+}
+
+/// A name inside a complaint.
+fn shown(name: &str) -> String {
+    name.replace(|sign| !is_plain(sign), "_")
+}
+
+fn literal(text: &str) -> String {
+    match text.chars().all(is_plain) {
+        true => bytes(text),
+        false => format!("_utf8mb4 {}", bytes(text)),
+    }
+}
+
+/// The same bytes under each `sql_mode` and character set.
+fn bytes(text: &str) -> String {
+    match text.chars().all(is_plain) {
+        true => format!("'{text}'"),
+        false => format!("0x{}", hex(text.as_bytes())),
+    }
+}
+
+fn identifier(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+
+const HOOKS: [Hook; 4] = [
+    Hook::new("old", "BEFORE", "UPDATE"),
+    Hook::new("new", "AFTER", "UPDATE"),
+    Hook::new("delete", "BEFORE", "DELETE"),
+    Hook::new("insert", "AFTER", "INSERT"),
+];

@@ -1,0 +1,169 @@
+//! Reads the name of a table, and a pattern such as `order/{id}`. Names keep their case, with or without quotes.
+
+use std::fmt;
+use std::str::FromStr;
+
+#[derive(Clone)]
+pub(crate) struct TableName {
+    pub(super) schema: Option<String>,
+    pub(super) name: String,
+    written: String,
+}
+
+/// How the columns of a row give the name of its resource.
+#[derive(Clone)]
+pub(crate) struct Pattern {
+    pub(super) parts: Vec<Part>,
+    written: String,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Part {
+    Text(String),
+    Column(String, Spelling),
+}
+
+/// How the value of a column becomes text.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Spelling {
+    Plain,
+    /// Bytes, with small letters.
+    Hex,
+    /// With hyphens and small letters, however the column stores it.
+    Uuid,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum WrongName {
+    #[error("a name or a pattern can't be empty")]
+    Empty,
+    #[error("a name or a pattern can't have a control character")]
+    Control,
+    #[error("a quote is not closed; write it twice if it is a part of the name")]
+    OpenQuote,
+    #[error("write TABLE or SCHEMA.TABLE, with double quotes around a name that has a dot")]
+    Table,
+    #[error("write a column as {{id}}, {{id:hex}} or {{id:uuid}}, and any other brace twice")]
+    Brace,
+    #[error("write TABLE=PATTERN, for example orders=order/{{id}}")]
+    NoPattern,
+}
+
+impl TableName {
+    /// Reads the beginning of a text. A name without quotes goes up to one of `ends`.
+    pub(super) fn take(rest: &mut &str, ends: &[char]) -> Result<TableName, WrongName> {
+        let whole = *rest;
+        let first = take_name(rest, ends)?;
+        let (schema, name) = match eat(rest, ".") {
+            true => (Some(first), take_name(rest, ends)?),
+            false => (None, first),
+        };
+        let written = whole[..whole.len() - rest.len()].to_owned();
+        Ok(TableName {
+            schema,
+            name,
+            written,
+        })
+    }
+
+    /// An object in the table's schema.
+    pub(super) fn qualify(&self, name: &str, quote: fn(&str) -> String) -> String {
+        match &self.schema {
+            Some(schema) => format!("{}.{}", quote(schema), quote(name)),
+            None => quote(name),
+        }
+    }
+}
+
+impl FromStr for TableName {
+    type Err = WrongName;
+
+    fn from_str(mut text: &str) -> Result<TableName, WrongName> {
+        let table = TableName::take(&mut text, &['.'])?;
+        text.is_empty().then_some(table).ok_or(WrongName::Table)
+    }
+}
+
+impl fmt::Display for TableName {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.written)
+    }
+}
+
+impl Pattern {
+    pub(super) fn columns(&self) -> impl Iterator<Item = (&str, Spelling)> {
+        self.parts.iter().filter_map(|part| match part {
+            Part::Text(_) => None,
+            Part::Column(name, spelling) => Some((&**name, *spelling)),
+        })
+    }
+}
+
+impl FromStr for Pattern {
+    type Err = WrongName;
+
+    fn from_str(mut rest: &str) -> Result<Pattern, WrongName> {
+        let written = checked(rest)?;
+        let mut parts = Vec::new();
+        while let Some(sign) = rest.chars().next() {
+            rest = &rest[sign.len_utf8()..];
+            match (sign, parts.last_mut()) {
+                ('{', _) if !eat(&mut rest, "{") => parts.push(take_column(&mut rest)?),
+                ('}', _) if !eat(&mut rest, "}") => return Err(WrongName::Brace),
+                (_, Some(Part::Text(text))) => text.push(sign),
+                _ => parts.push(Part::Text(sign.into())),
+            }
+        }
+        Ok(Pattern { parts, written })
+    }
+}
+
+impl fmt::Display for Pattern {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&self.written)
+    }
+}
+
+/// What follows an opening brace.
+fn take_column(rest: &mut &str) -> Result<Part, WrongName> {
+    let name = take_name(rest, &[':', '{', '}'])?;
+    let ends = [
+        ("}", Spelling::Plain),
+        (":hex}", Spelling::Hex),
+        (":uuid}", Spelling::Uuid),
+    ];
+    let (_, spelling) = ends
+        .into_iter()
+        .find(|(end, _)| eat(rest, end))
+        .ok_or(WrongName::Brace)?;
+    Ok(Part::Column(name, spelling))
+}
+
+fn take_name(rest: &mut &str, ends: &[char]) -> Result<String, WrongName> {
+    let Some(quote) = ["\"", "`"].into_iter().find(|quote| rest.starts_with(quote)) else {
+        let (name, behind) = rest.split_at(rest.find(ends).unwrap_or(rest.len()));
+        *rest = behind;
+        return checked(name);
+    };
+    let mut pieces = Vec::new();
+    while eat(rest, quote) {
+        let (piece, behind) = rest.split_once(quote).ok_or(WrongName::OpenQuote)?;
+        pieces.push(piece);
+        *rest = behind;
+    }
+    checked(&pieces.join(quote))
+}
+
+fn checked(text: &str) -> Result<String, WrongName> {
+    match text {
+        "" => Err(WrongName::Empty),
+        _ if text.contains(char::is_control) => Err(WrongName::Control),
+        _ => Ok(text.to_owned()),
+    }
+}
+
+fn eat(rest: &mut &str, start: &str) -> bool {
+    rest.strip_prefix(start)
+        .inspect(|behind| *rest = behind)
+        .is_some()
+}

@@ -1,0 +1,102 @@
+//! Compares what PostgreSQL's catalogue has with the guard that `create.sql` makes.
+
+use serde::Deserialize;
+
+use super::{TREE, body, table_literal};
+use crate::setup::guard::{Flaw, PREFIX, Policy, TableName, is_same_code};
+
+/// The named table, which comes first, or one below it.
+#[derive(Deserialize)]
+struct Member {
+    name: String,
+    has_moves: bool,
+    columns: Vec<String>,
+    is_replica: bool,
+    /// A setting of the session that lets changes pass.
+    switch: Option<String>,
+    triggers: Vec<Trigger>,
+}
+
+#[derive(Deserialize)]
+struct Trigger {
+    name: String,
+    kind: u8,
+    firing: char,
+    body: String,
+    settings: Vec<String>,
+    /// It has a condition or a list of columns, or can be deferred.
+    is_limited: bool,
+}
+
+pub(in crate::setup::guard) fn question(table: &TableName) -> String {
+    format!(
+        include_str!("question.sql"),
+        table = table_literal(table),
+        tree = TREE,
+        prefix = PREFIX
+    )
+}
+
+pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<Policy, Flaw> {
+    let members: Vec<Member> = rows
+        .iter()
+        .map(|row| serde_json::from_str(row))
+        .collect::<Result<_, _>>()?;
+    let table = members.first().ok_or(Flaw::NoTable)?;
+    let first = table.triggers.first().ok_or(Flaw::Missing)?;
+    let policy = Policy::of_body(&first.body).ok_or_else(|| Flaw::Changed(first.name.clone()))?;
+    let body = body(&policy);
+    let inserts = if policy.covers_inserts { INSERT } else { 0 };
+    for member in &members {
+        member.check("rows", ROW | UPDATE | DELETE | inserts, &body)?;
+        member.check("truncate", BEFORE | TRUNCATE, &body)?;
+        if member.has_moves {
+            member.check("moves", ROW | BEFORE | UPDATE, &body)?;
+        }
+    }
+    for (name, _) in policy.pattern.columns() {
+        let stored = &name[..name.floor_char_boundary(NAME_BYTES_MAX)];
+        if !table.columns.iter().any(|column| column == stored) {
+            return Err(Flaw::NoColumn(name.into()));
+        }
+    }
+    table
+        .switch
+        .clone()
+        .map_or(Ok(policy), |name| Err(Flaw::TurnedOff(name)))
+}
+
+impl Member {
+    fn check(&self, suffix: &str, kind: u8, body: &str) -> Result<(), Flaw> {
+        let name = format!("{PREFIX}{suffix}");
+        let shown = format!("{name} on {}", self.name);
+        let Some(trigger) = self.triggers.iter().find(|trigger| trigger.name == name) else {
+            return Err(Flaw::Incomplete(shown));
+        };
+        let has_function = trigger.settings == SETTINGS && is_same_code(&trigger.body, body);
+        if trigger.kind != kind || trigger.is_limited || !has_function {
+            return Err(Flaw::Changed(shown));
+        }
+        match trigger.firing {
+            ON_ORIGIN if self.is_replica => Err(Flaw::TurnedOff("session_replication_role".into())),
+            ON_ORIGIN | ALWAYS => Ok(()),
+            _ => Err(Flaw::Disabled(shown)),
+        }
+    }
+}
+
+const SETTINGS: [&str; 2] = ["search_path=pg_catalog, pg_temp", "DateStyle=iso"];
+/// The server cuts longer names.
+const NAME_BYTES_MAX: usize = 63;
+
+// The bits of `pg_trigger.tgtype`.
+const ROW: u8 = 1;
+const BEFORE: u8 = 2;
+const INSERT: u8 = 4;
+const DELETE: u8 = 8;
+const UPDATE: u8 = 16;
+const TRUNCATE: u8 = 32;
+
+// Values of `pg_trigger.tgenabled`.
+const ON_ORIGIN: char = 'O';
+const ALWAYS: char = 'A';

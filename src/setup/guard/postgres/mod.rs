@@ -1,0 +1,111 @@
+//! The guard in PostgreSQL 13 and later. One `DO` block installs it, so the table is never without one.
+//!
+//! Rows are checked after their change, because then no other trigger can alter the key. The trigger `moves` runs before
+//! it. A generated column is still NULL there, so that trigger leaves NULL keys to the later one.
+
+mod installed;
+
+pub(super) use self::installed::{judge, question};
+use super::names::{Part, Spelling};
+use super::{Guard, PREFIX, Pattern, Policy, TableName, is_plain, object_name};
+
+pub(super) fn install(Guard { table, policy }: &Guard) -> String {
+    let body = body(policy);
+    let creation = format!(
+        include_str!("create.sql"),
+        // A renamed table keeps its function. A new table with the old name must not give it another body.
+        function = object_name(table, &format!("{}\n{body}", table.name)),
+        body = body,
+        prefix = PREFIX,
+        events = if policy.covers_inserts {
+            "INSERT OR UPDATE OR DELETE"
+        } else {
+            "UPDATE OR DELETE"
+        },
+    );
+    let checks = String::from_iter(policy.pattern.columns().map(check_column));
+    block(table, &checks, &creation)
+}
+
+pub(super) fn remove(table: &TableName) -> String {
+    block(table, "", "")
+}
+
+/// Between the two parts, it removes the present guard.
+fn block(table: &TableName, checks: &str, creation: &str) -> String {
+    let block = format!(
+        include_str!("block.sql"),
+        target = table_literal(table),
+        tree = TREE,
+        prefix = PREFIX,
+        checks = checks,
+        creation = creation,
+    );
+    block.trim_end().to_owned()
+}
+
+/// Only types with one text under all settings pass. A domain has the output function of its base type.
+fn check_column((name, spelling): (&str, Spelling)) -> String {
+    let (condition, types) = match spelling {
+        Spelling::Plain => (
+            "typcategory IN ('S', 'E') OR typoutput::text IN ('int2out', 'int4out', 'int8out', 'numeric_out', 'uuid_out', 'date_out')",
+            "with an exact number, a text, a uuid or a date. For bytes, write {COLUMN:hex}",
+        ),
+        Spelling::Hex => ("typoutput::text = 'byteaout'", "of the type bytea"),
+        Spelling::Uuid => ("typoutput::text = 'uuid_out'", "of the type uuid"),
+    };
+    format!(
+        include_str!("column.sql"),
+        column = literal(name),
+        condition = condition,
+        types = types
+    )
+}
+
+/// `OLD` is NULL for `TRUNCATE`, so that passes only under a pattern without columns.
+fn body(policy: &Policy) -> String {
+    format!(
+        include_str!("body.sql"),
+        label = policy.label(),
+        old = resource(&policy.pattern, "OLD"),
+        new = resource(&policy.pattern, "NEW"),
+    )
+}
+
+fn resource(pattern: &Pattern, row: &str) -> String {
+    let parts = pattern.parts.iter().map(|part| match part {
+        Part::Text(text) => literal(text),
+        Part::Column(name, Spelling::Hex) => format!("encode({}, 'hex')", field(row, name)),
+        Part::Column(name, Spelling::Plain | Spelling::Uuid) => format!("{}::text", field(row, name)),
+    });
+    Vec::from_iter(parts).join(" || ")
+}
+
+fn table_literal(table: &TableName) -> String {
+    literal(&table.qualify(&table.name, |name| format!("\"{}\"", name.replace('"', "\"\""))))
+}
+
+/// It is ASCII, and has no `$`, which could end the block or begin a placeholder of Flyway.
+fn literal(text: &str) -> String {
+    let escaped = String::from_iter(text.chars().map(|sign| match is_plain(sign) || sign == '"' {
+        true => sign.to_string(),
+        false => format!("\\U{:08X}", u32::from(sign)),
+    }));
+    format!("{}'{escaped}'", if escaped == text { "" } else { "E" })
+}
+
+/// As [`literal`].
+fn field(row: &str, name: &str) -> String {
+    let escaped = String::from_iter(name.chars().map(|sign| match is_plain(sign) {
+        true => sign.to_string(),
+        false => format!("\\+{:06X}", u32::from(sign)),
+    }));
+    match escaped == name {
+        true => format!("{row}.\"{name}\""),
+        // PL/pgSQL doesn't know such names. With the parentheses, it leaves them to the main parser.
+        false => format!("({row}).U&\"{escaped}\""),
+    }
+}
+
+/// A query for `target`, its partitions, and the tables that inherit from it.
+const TREE: &str = include_str!("tree.sql").trim_ascii_end();

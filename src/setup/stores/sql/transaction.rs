@@ -1,0 +1,37 @@
+//! What a transaction of `verify` presents under a rule with `scope: transaction`.
+
+use std::io;
+
+use super::Database;
+use crate::decide::rules::BY_LOCK;
+use crate::hold::Token;
+use crate::report::PerTransaction;
+use crate::setup::place::Place;
+
+/// The statement that follows `BEGIN`.
+pub(super) fn presentation(
+    database: &dyn Database,
+    place: &Place,
+    wanted: &PerTransaction,
+    token: &Token,
+) -> io::Result<String> {
+    let own = &*place.own_resource;
+    let mut values = Vec::from_iter(wanted.resource_names.iter().map(|name| (&**name, own)));
+    let number = match token.shown().rsplit_once('=') {
+        None => token.shown(),
+        Some((_, last)) if place.resources().iter().all(|resource| resource.name == own) => last,
+        // Only the gate knows which of several locks guards a resource of the user.
+        Some(_) => {
+            values.push((database.name_of_token_list(), token.shown()));
+            BY_LOCK
+        }
+    };
+    values.extend(wanted.token_names.iter().map(|name| (&**name, number)));
+    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "_.".contains(sign);
+    match values.iter().find(|(name, _)| !name.chars().all(is_plain)) {
+        Some((name, _)) => Err(io::Error::other(format!(
+            "verify can't set {name:?}; use only letters, digits, _ and . in the rule's names"
+        ))),
+        None => Ok(database.set_for_transaction(&values)),
+    }
+}

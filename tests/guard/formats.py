@@ -1,0 +1,65 @@
+"""The arguments of `guard`, and its migrations in Python."""
+
+import runpy
+import sys
+from types import SimpleNamespace
+from unittest.mock import patch
+
+from rows import hostile_table
+
+
+def django_migrates_in_both_directions(db):
+    import django
+    import pymysql
+    from django.conf import settings
+    from django.core.management import call_command
+
+    words, change, lock = hostile_table(db)
+    folder = db.site.folder / "apps/guarded/migrations"
+    folder.mkdir(parents=True)
+    (folder / "__init__.py").touch()
+    (folder / "0001_on.py").write_text(db.printed(*words, "--format=django"))
+    (folder / "0002_off.py").write_text(db.printed(*words, "--format=django", "--remove", "--after=guarded.0001_on"))
+    sys.path.append(str(folder.parents[1]))
+    pymysql.install_as_MySQLdb()
+    engine = "django.db.backends." + ("postgresql" if db.is_postgres else "mysql")
+    login = {"ENGINE": engine, "HOST": "127.0.0.1", "PORT": db.gate, "NAME": "shop", "USER": db.user, "PASSWORD": "secret"}
+    settings.configure(INSTALLED_APPS=["guarded"], DATABASES={"default": login})
+    django.setup()
+    for target in ["0002", "zero"]:
+        call_command("migrate", "guarded", "0001", verbosity=0)
+        db.needs(change, lock)
+        call_command("migrate", "guarded", target, verbosity=0)
+        db.expect("passes", change)
+
+
+def a_revision_passes_through_sqlalchemy(db):
+    """Alembic's `op.execute` gives a string to `text`. This scene does that in its place."""
+    from sqlalchemy import create_engine, text
+
+    words, change, lock = hostile_table(db)
+    file = db.site.folder / "revision.py"
+    file.write_text(db.printed(*words, "--format=alembic", "--after=1a2b"))
+    engine = create_engine(f"postgresql+psycopg2://{db.user}:secret@127.0.0.1:{db.gate}/shop", isolation_level="AUTOCOMMIT")
+    with engine.connect() as session:
+        op = SimpleNamespace(execute=lambda statement: session.execute(text(statement)))
+        with patch.dict(sys.modules, alembic=SimpleNamespace(op=op)):
+            revision = runpy.run_path(str(file))
+        assert revision["down_revision"] == "1a2b"
+        revision["upgrade"]()
+        db.needs(change, lock)
+        revision["downgrade"]()
+        db.expect("passes", change)
+    assert "${" not in db.printed(*words), "Flyway would take it for a placeholder"
+
+
+def wrong_arguments_print_no_sql(db):
+    wrong = [("t", pattern) for pattern in ["", "{", "a}", "{}", "{id", "{id:x}", "a\n"]]
+    wrong += [(table, "a") for table in ["a.", "a.b.c", '"a', '"a"b']]
+    for words in [*wrong, ("t", "a", "--after=x"), ("t", "a", "--after=x", "--format=django")]:
+        ended = db.site.attempt(db.site.program, "guard", db.product, *words)
+        assert (ended.returncode, ended.stdout) == (2, ""), ended
+
+
+SCENES = [django_migrates_in_both_directions]
+OF_POSTGRES = [a_revision_passes_through_sqlalchemy, wrong_arguments_print_no_sql]

@@ -1,0 +1,57 @@
+"""Runs the scenes of the guard, and those of `verify` under `scope: transaction`, on one store.
+
+    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/guard/run.py postgres|mariadb|mysql|redis
+
+If a program is missing, the exit code is 77. Oracle's MySQL gets all scenes only with FENCEGATE_LONG=1.
+"""
+
+import os
+import signal
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+
+
+def main(store):
+    sys.path.append(str(Path(__file__).resolve().parents[1] / "pools"))
+    import programs
+
+    missing = programs.missing()
+    if store == "mysql" and not (programs.INSTALLED / "mysql-server/bin/mysqld").exists():
+        missing.append("Oracle's MySQL")
+    if missing:
+        print(f"{', '.join(missing)}: missing. `.ci/setup` installs it")
+        sys.exit(77)
+    sys.path.insert(1, str(programs.PYTHON_PACKAGES))
+    # The servers must end with this script.
+    for number in (signal.SIGTERM, signal.SIGALRM):
+        signal.signal(number, lambda *_: sys.exit("guard: ended by a signal, or a scene hangs"))
+    signal.alarm(900)
+    with tempfile.TemporaryDirectory(prefix="guard-") as folder, ExitStack() as stack:
+        play(store, stack, Path(folder), programs.IS_LONG)
+
+
+def play(store, stack, folder, is_long):
+    import formats
+    import rows
+    import verifying
+    from database import Database, Servers
+
+    site = Servers(stack, folder, os.path.abspath(os.environ["FENCEGATE_BIN"]))
+    if store == "redis":
+        verifying.redis_is_tried_beside_the_users_orders(site)
+        return
+    scenes = [*rows.SCENES, *formats.SCENES, *verifying.SCENES]
+    if store == "postgres":
+        scenes += [*rows.OF_POSTGRES, *formats.OF_POSTGRES, *verifying.OF_POSTGRES]
+    scenes.append(verifying.other_rules_are_verified)
+    if store == "mysql" and not is_long:
+        scenes = [rows.each_change_needs_the_lock_of_its_row, rows.a_key_has_one_text, verifying.hostile_names_are_verified]
+    db = Database(site, store)
+    for scene in scenes:
+        print(scene.__name__, flush=True)
+        scene(db)
+
+
+main(sys.argv[1])

@@ -1,0 +1,45 @@
+//! The guard, and `verify` and `init` for a service with a pool. `tests/guard/` and `service.py` have the steps.
+
+use std::process::Command;
+
+use super::on_several_hosts;
+use crate::harness::backends::{python, run};
+use crate::harness::{gate, pages, skip};
+
+#[test]
+fn postgres_refuses_a_change_without_its_lock() {
+    run_scenes("postgres");
+}
+
+#[test]
+fn mariadb_refuses_a_change_without_its_lock() {
+    run_scenes("mariadb");
+}
+
+#[test]
+fn mysql_refuses_a_change_without_its_lock() {
+    run_scenes("mysql");
+}
+
+#[test]
+fn verify_tries_a_token_for_one_multi() {
+    run_scenes("redis");
+}
+
+#[test]
+fn the_printed_steps_protect_a_service() {
+    on_several_hosts("service.py", "databases");
+}
+
+fn run_scenes(store: &str) {
+    let output = run(Command::new(python())
+        .arg("-B")
+        .arg(pages::at("tests/guard/run.py"))
+        .arg(store)
+        .env("FENCEGATE_BIN", gate::program())
+        .env("POOLS_PROGRAMS", env!("CARGO_TARGET_TMPDIR")));
+    match output.code {
+        Some(77) => skip(output.out.trim()),
+        _ => _ = output.is_fine(),
+    }
+}
