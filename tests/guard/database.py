@@ -2,6 +2,7 @@
 
 import os
 import subprocess
+import time
 from contextlib import closing
 from urllib.request import ProxyHandler, build_opener
 
@@ -69,6 +70,11 @@ class Database:
         self.user = "owner" if self.is_postgres else "app"
         site.need("oracle" if product == "mysql" else product)
         if self.is_postgres:
+            # The many logins of `verify` would spend most of their time in SCRAM.
+            (site.folder / "postgres/pg_hba.conf").write_text("host all all 127.0.0.1/32 md5\n")
+            site.sql("postgres", "SET password_encryption = md5; SELECT pg_reload_conf()")
+            while not site.sql("postgres", "SELECT pg_conf_load_time() > backend_start FROM pg_stat_get_activity(pg_backend_pid())")[0][0]:
+                time.sleep(0.05)
             site.sql("postgres", "CREATE USER owner PASSWORD 'secret'; ALTER DATABASE shop OWNER TO owner")
         self.set_rule("missing: pass")
         self.session = self.connect(site.ports[STORE_PORTS[self.protocol]])

@@ -28,6 +28,7 @@ def each_change_needs_the_lock_of_its_row(db):
     db.expect("missing-token", SEVEN, guard="on")
     db.through_gate("missing-token", SEVEN)
     db.through_gate("passes", SEVEN, resource="order/7", token=34)
+    db.through_gate("passes", ALL, "order/7", "order/70")
     db.through_gate("passes", ALL, guard="off")
 
 
@@ -162,6 +163,7 @@ def names_and_settings_cannot_change_the_code(db):
         words, change, lock = hostile_table(db)
         db.guard(*words, before=before)
         db.needs(change, lock)
+    db.through_gate("passes", change, lock)
     if db.is_postgres:
         db.sql("CREATE FUNCTION strpos(text, text) RETURNS integer RETURN 1", "SET search_path = public, pg_catalog")
         db.needs(change, lock)

@@ -2,7 +2,7 @@
 
     FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/guard/run.py postgres|mariadb|mysql|redis
 
-If a program is missing, the exit code is 77. Oracle's MySQL gets all scenes only with FENCEGATE_LONG=1.
+If a program is missing, the exit code is 77.
 """
 
 import os
@@ -29,10 +29,10 @@ def main(store):
         signal.signal(number, lambda *_: sys.exit("guard: ended by a signal, or a scene hangs"))
     signal.alarm(900)
     with tempfile.TemporaryDirectory(prefix="guard-") as folder, ExitStack() as stack:
-        play(store, stack, Path(folder), programs.IS_LONG)
+        play(store, stack, Path(folder))
 
 
-def play(store, stack, folder, is_long):
+def play(store, stack, folder):
     import formats
     import rows
     import verifying
@@ -46,8 +46,6 @@ def play(store, stack, folder, is_long):
     if store == "postgres":
         scenes += [*rows.OF_POSTGRES, *formats.OF_POSTGRES, *verifying.OF_POSTGRES]
     scenes.append(verifying.other_rules_are_verified)
-    if store == "mysql" and not is_long:
-        scenes = [rows.each_change_needs_the_lock_of_its_row, rows.a_key_has_one_text, verifying.hostile_names_are_verified]
     db = Database(site, store)
     for scene in scenes:
         print(scene.__name__, flush=True)

@@ -17,6 +17,7 @@ fn mariadb_refuses_a_change_without_its_lock() {
 }
 
 #[test]
+#[ignore = "repeats the scenes of MariaDB with a slower server"]
 fn mysql_refuses_a_change_without_its_lock() {
     run_scenes("mysql");
 }

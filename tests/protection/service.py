@@ -16,7 +16,7 @@ def databases():
     until(STORE, "redis-cli PING")
     start_postgres("shop")
     sh(STORE, f"{PSQL} shop", f"CREATE USER app PASSWORD 'secret'; ALTER DATABASE shop OWNER TO app; SET ROLE app; {TABLES}")
-    start_mariadb()
+    start_mariadb("--log-bin")
     sh(STORE, MARIADB, f"CREATE DATABASE shop; GRANT ALL ON shop.* TO app IDENTIFIED BY 'secret'; USE shop; {TABLES}")
     os.environ.update(PGPASSWORD="secret", MYSQL_PWD="secret", LOCK_URL="redis://store")
     assert "name one store" in sh(GATE, f"! fencegate init {GUARDS} redis://store 2>&1")

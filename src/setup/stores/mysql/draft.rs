@@ -44,22 +44,7 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
             &lock_down(account, facts).await?,
         );
     }
-    let program = match &facts[0].product {
-        Some(product) if product.starts_with("MariaDB") => "mariadb",
-        _ => "mysql",
-    };
-    let tls = if draft.tls.is_some() && program == "mariadb" {
-        " --ssl"
-    } else {
-        ""
-    };
-    draft.install_guards(program, &listener, |host, port| {
-        format!(
-            "{program} --protocol=tcp{tls} -h {host} -P {port} -u {} -D {}",
-            shell(&first.user),
-            shell(&first.databases[0])
-        )
-    });
+    if !draft.guards.is_empty() { add_guards(draft, first, &facts[0], &listener).await?; }
     offer_lock(draft, first, &facts[0].hosts).await;
     Ok(())
 }
@@ -124,6 +109,29 @@ async fn lock_down(account: &Account<'_>, Facts { gate, hosts, .. }: &Facts) -> 
     ))
 }
 
+async fn add_guards(draft: &mut Draft, account: &Account<'_>, facts: &Facts, listener: &str) -> io::Result<()> {
+    let program = match &facts.product {
+        Some(product) if product.starts_with("MariaDB") => "mariadb",
+        _ => "mysql",
+    };
+    let tls = if draft.tls.is_some() && program == "mariadb" {
+        " --ssl"
+    } else {
+        ""
+    };
+    draft.install_guards(program, listener, |host, port| {
+        format!(
+            "{program} --protocol=tcp{tls} -h {host} -P {port} -u {} -D {}",
+            shell(&account.user),
+            shell(&account.databases[0])
+        )
+    });
+    if account.ask("SELECT @@log_bin > @@log_bin_trust_function_creators").await? == ["1"] {
+        draft.steps.lock_down.push(BINARY_LOG.into());
+    }
+    Ok(())
+}
+
 async fn offer_lock(draft: &mut Draft, account: &Account<'_>, hosts: &str) {
     let user = format!("{}_lock", account.user);
     let database = account.lock_database();
@@ -143,6 +151,9 @@ async fn offer_lock(draft: &mut Draft, account: &Account<'_>, hosts: &str) {
     account.offer_lock(draft, &user, &statements);
 }
 
+const BINARY_LOG: &str = "The server has a binary log, so only an account with SUPER may create the triggers of step 4. \
+    Either run their SQL as the administrator, or allow triggers and functions to other accounts until then:\n    \
+    SET GLOBAL log_bin_trust_function_creators = 1;";
 const QUESTION: &str = "SELECT CONCAT_WS('\n', \
     CONCAT(IF(@@version LIKE '%MariaDB%', 'MariaDB ', 'MySQL '), SUBSTRING_INDEX(@@version, '-', 1)), \
     SUBSTRING_INDEX(USER(), '@', -1), CURRENT_USER(), @@hostname, @@port, @@datadir)";
