@@ -44,7 +44,9 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
             &lock_down(account, facts).await?,
         );
     }
-    if !draft.guards.is_empty() { add_guards(draft, first, &facts[0], &listener).await?; }
+    if !draft.guards.is_empty() {
+        add_guards(draft, first, &facts[0], &listener).await?;
+    }
     offer_lock(draft, first, &facts[0].hosts).await;
     Ok(())
 }
@@ -109,7 +111,12 @@ async fn lock_down(account: &Account<'_>, Facts { gate, hosts, .. }: &Facts) -> 
     ))
 }
 
-async fn add_guards(draft: &mut Draft, account: &Account<'_>, facts: &Facts, listener: &str) -> io::Result<()> {
+async fn add_guards(
+    draft: &mut Draft,
+    account: &Account<'_>,
+    facts: &Facts,
+    listener: &str,
+) -> io::Result<()> {
     let program = match &facts.product {
         Some(product) if product.starts_with("MariaDB") => "mariadb",
         _ => "mysql",
@@ -126,7 +133,11 @@ async fn add_guards(draft: &mut Draft, account: &Account<'_>, facts: &Facts, lis
             shell(&account.databases[0])
         )
     });
-    if account.ask("SELECT @@log_bin > @@log_bin_trust_function_creators").await? == ["1"] {
+    if account
+        .ask("SELECT @@log_bin > @@log_bin_trust_function_creators")
+        .await?
+        == ["1"]
+    {
         draft.steps.lock_down.push(BINARY_LOG.into());
     }
     Ok(())
