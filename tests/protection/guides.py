@@ -119,7 +119,7 @@ def pools():
     start(STORE, "redis-server")
     until(STORE, "redis-cli ping")
     orders = "CREATE TABLE orders (id serial, paid int); INSERT INTO orders VALUES (7, 0); ALTER TABLE orders OWNER TO app"
-    sh(STORE, f"{PSQL} shop", f"CREATE USER app PASSWORD 'secret'; GRANT CREATE ON SCHEMA public TO app; {orders}")
+    sh(STORE, f"{PSQL} shop", f"CREATE USER app PASSWORD 'secret'; ALTER DATABASE shop OWNER TO app; {orders}")
     os.environ.update(PYTHONPATH=f"{sys.argv[2]}/pools-python")
 
     guide = Guide("docs/pools.md")
@@ -139,10 +139,12 @@ def with_three_users(released):
     """The setup for pools that needs no guard."""
     for name in ["locks.py", "with_sqlalchemy.py", "totals.py"]:
         shutil.copy(released / name, DATA / "store")
-    configuration = (released / "fence.yaml").read_text().split("  - name: mysql")[0]
+    configuration = (released / "fence.yaml").read_text()
     rules = "rules:\n" + textwrap.indent((released / "web-rule.yaml").read_text(), " " * 6)
-    said = sh(STORE, "cat > fence.yaml && fencegate reload 2>&1", configuration.replace("rules:\n", rules))
+    said = sh(STORE, "cat > fence.yaml && fencegate check -c fence.yaml 2>&1", configuration.replace("rules:\n", rules, 1))
     assert "one lock service" in said and "by a prefix" not in said, said
+    # The running gate has only the first listener.
+    sh(STORE, "sed -i '/name: mysql/,$d' fence.yaml && fencegate reload")
     url = "postgresql+psycopg://app:secret@127.0.0.1:5433/shop"
     sh(STORE, f"DATABASE_URL={url} python3 -c 'from with_sqlalchemy import pay; pay(7, 10)'")
     sh(STORE, f"{PSQL} shop", (released / "users.sql").read_text())
