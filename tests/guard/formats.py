@@ -15,21 +15,21 @@ def django_migrates_in_both_directions(db):
     from django.core.management import call_command
 
     words, change, lock = hostile_table(db)
-    folder = db.site.folder / "apps/guarded/migrations"
+    folder = db.site.folder / "apps/guard_app/migrations"
     folder.mkdir(parents=True)
     (folder / "__init__.py").touch()
     (folder / "0001_on.py").write_text(db.printed(*words, "--format=django"))
-    (folder / "0002_off.py").write_text(db.printed(*words, "--format=django", "--remove", "--after=guarded.0001_on"))
+    (folder / "0002_off.py").write_text(db.printed(*words, "--format=django", "--remove", "--after=guard_app.0001_on"))
     sys.path.append(str(folder.parents[1]))
     pymysql.install_as_MySQLdb()
     engine = "django.db.backends." + ("postgresql" if db.is_postgres else "mysql")
     login = {"ENGINE": engine, "HOST": "127.0.0.1", "PORT": db.gate, "NAME": "shop", "USER": db.user, "PASSWORD": "secret"}
-    settings.configure(INSTALLED_APPS=["guarded"], DATABASES={"default": login})
+    settings.configure(INSTALLED_APPS=["guard_app"], DATABASES={"default": login})
     django.setup()
     for target in ["0002", "zero"]:
-        call_command("migrate", "guarded", "0001", verbosity=0)
+        call_command("migrate", "guard_app", "0001", verbosity=0)
         db.needs(change, lock)
-        call_command("migrate", "guarded", target, verbosity=0)
+        call_command("migrate", "guard_app", target, verbosity=0)
         db.expect("passes", change)
 
 
