@@ -13,6 +13,7 @@ use super::via::{OwnPort, claim_over_tcp};
 use super::{LOST, Options, Plan, Stop, choice, say, under_locks};
 use crate::base::percent::decoded;
 use crate::endpoint::Endpoint;
+use crate::locks::Number;
 use crate::wire::destination::Answer;
 
 /// The checked arguments.
@@ -28,6 +29,8 @@ pub(crate) struct Trial<'o> {
 pub(crate) struct Token {
     term: Arc<Term>,
     header: String,
+    /// The number of the only lock, or of the first one.
+    pub(crate) first: Number,
 }
 
 impl Trial<'_> {
@@ -75,6 +78,7 @@ impl Trial<'_> {
         let token = |held: &[Held]| Token {
             term: Arc::new(Term::of(Presented::new(held, options), &options.command[0])),
             header: options.header.clone(),
+            first: held[0].number,
         };
         let taking = async {
             let signals = &mut Signals::new().map_err(|error| Stop::failed(error.to_string()))?;
@@ -102,6 +106,11 @@ impl Token {
     /// The number, or the list of numbers.
     pub(crate) fn shown(&self) -> &str {
         self.term.mark()
+    }
+
+    /// `NAME=TOKEN,NAME=TOKEN`, if there are several locks.
+    pub(crate) fn list(&self) -> Option<&str> {
+        self.term.presented()?.list()
     }
 
     /// The plain number of the only lock, or of the one with this name.

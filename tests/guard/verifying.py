@@ -3,6 +3,7 @@
 import json
 import time
 
+from programs import IS_LONG
 from rows import hostile_table, partitioned_table
 
 
@@ -81,7 +82,8 @@ def a_disabled_guard_is_found(db):
         db.guard("t", "order/{id}")
         db.sql(change)
         finds(db, text)
-    for old, new in [("EACH ROW", "EACH ROW WHEN (false)"), ("AFTER UPDATE", "AFTER UPDATE OF id"), ("= iso", "= iso SET fencing.guard = off")]:
+    edits = [("EACH ROW", "EACH ROW WHEN (false)"), ("AFTER UPDATE", "AFTER UPDATE OF id"), ("= iso", "= iso SET fencing.guard = off")]
+    for old, new in edits if IS_LONG else edits[:1]:
         db.site.sql("postgres", db.printed("t", "other").replace(old, new))
         finds(db, "has been changed")
     db.site.sql("postgres", db.printed("t", "order/{id}"))

@@ -11,7 +11,7 @@ use super::{FenceIndex, Fenced, Mode, NamePattern};
 use crate::base::TokenFormat;
 
 /// A part of the name of each resource that `fencegate verify` makes for a rule with `scope: transaction`.
-const OF_VERIFY: &str = "fencegate-verify-";
+pub(crate) const OF_VERIFY: &str = "fencegate-verify-";
 
 /// What the rules of one configuration say about forgetting.
 #[derive(Debug, Default)]

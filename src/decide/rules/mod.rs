@@ -41,7 +41,7 @@ pub use self::allow::{Allow, CertPattern, Sender};
 pub(crate) use self::fence_index::FenceIndex;
 pub use self::fence_index::Fenced;
 pub(crate) use self::foreign::{Syntax, warning_about_glob};
-pub(crate) use self::forgetting::{Expiry, Forgetting};
+pub(crate) use self::forgetting::{Expiry, Forgetting, OF_VERIFY};
 pub(crate) use self::former::take_over_all;
 pub use self::former::{Former, take_over};
 pub use self::guard::LockNames;

@@ -113,7 +113,8 @@ async fn pass_answers(
             continue;
         }
         if let Some(why) = refusal(&packets.received[HEADER..len.min(packets.received.len())])
-            && is_of_gate(&why, packets, len).await
+            // A silent port reports nothing, so it needn't wait to see who has refused.
+            && (session.port.refusals.is_silent() || is_of_gate(&why, packets, len).await)
         {
             answers.note_refusal(&why, session);
         } else {

@@ -3,17 +3,18 @@
 //!
 //! The gate knows such a resource by its name, and never forgets its mark. So each run with one lock uses the same name.
 
+use crate::decide::rules::OF_VERIFY;
 use crate::report::{Report, Resource};
 use crate::setup::guard::fingerprint;
 use crate::setup::place::Place;
 
 /// `locks` tells the locks and their services from others. It has no password.
 pub(super) fn name(locks: &str) -> String {
-    format!("{OWN}{}", fingerprint(locks))
+    format!("{OF_VERIFY}{}", fingerprint(locks))
 }
 
 pub(super) fn is_own(resource: &Resource) -> bool {
-    resource.name.contains(OWN)
+    resource.name.contains(OF_VERIFY)
 }
 
 /// A database's gate has reported on a login with a token. This makes it the report on a transaction of `verify`.
@@ -32,7 +33,7 @@ pub(super) fn add_to(report: &mut Report, own: &str) {
     }
 }
 
-/// For the prefix `orders:7:`, a key of the order `7OWN`.
+/// For the prefix `orders:7:`, a key of the order `7{own}`.
 pub(super) fn key_beside(prefix: &str, own: &str) -> String {
     let stem = prefix.trim_end_matches(|sign: char| !sign.is_alphanumeric());
     format!("{stem}{own}{}{own}", &prefix[stem.len()..])
@@ -50,5 +51,3 @@ pub(super) fn stands_for(beside: &Place, place: &Place, own: &str) -> bool {
             .iter()
             .map(|resource| Some(resource.name.clone())))
 }
-
-const OWN: &str = "fencegate-verify-";

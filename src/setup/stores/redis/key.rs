@@ -74,9 +74,9 @@ impl Key<'_> {
 /// Returns the reply to `EXEC`.
 async fn in_transaction(redis: &mut Client, token: &Token, words: &[&str]) -> Result<Value, ClientError> {
     redis.ask(&["MULTI"]).await?;
-    match token.shown() {
-        list if list.contains('=') => redis.ask(&["FENCE", BY_LOCK, "TOKENS", list]).await?,
-        number => redis.ask(&["FENCE", number]).await?,
+    match token.list() {
+        Some(list) => redis.ask(&["FENCE", BY_LOCK, "TOKENS", list]).await?,
+        None => redis.ask(&["FENCE", token.shown()]).await?,
     };
     redis.ask(words).await?;
     redis.ask(&["EXEC"]).await

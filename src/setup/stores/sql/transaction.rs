@@ -17,14 +17,13 @@ pub(super) fn presentation(
 ) -> io::Result<String> {
     let own = &*place.own_resource;
     let mut values = Vec::from_iter(wanted.resource_names.iter().map(|name| (&**name, own)));
-    let number = match token.shown().rsplit_once('=') {
-        None => token.shown(),
-        Some((_, last)) if place.resources().iter().all(|resource| resource.name == own) => last,
+    let number = match token.list() {
         // Only the gate knows which of several locks guards a resource of the user.
-        Some(_) => {
-            values.push((database.name_of_token_list(), token.shown()));
+        Some(list) if place.resources().iter().any(|resource| resource.name != own) => {
+            values.push((database.name_of_token_list(), list));
             BY_LOCK
         }
+        Some(_) | None => &token.first.to_string(),
     };
     values.extend(wanted.token_names.iter().map(|name| (&**name, number)));
     let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "_.".contains(sign);
