@@ -21,7 +21,18 @@ pub fn page(path: &str) -> String {
 /// The manual, the changelog and the pages for contributors, with their texts.
 pub fn all() -> Vec<(String, String)> {
     let mut paths = Vec::from(["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(String::from));
-    for folder in ["docs/", "contributing/", "benches/peers/"] {
+    for folder in [
+        "docs/",
+        "contributing/",
+        "benches/peers/",
+        "clients/java/",
+        "clients/python/",
+        "examples/",
+        "examples/django/",
+        "examples/go/",
+        "examples/spring/",
+        "tests/pools/released/",
+    ] {
         for entry in fs::read_dir(at(folder)).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
             if name.ends_with(".md") {

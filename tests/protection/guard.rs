@@ -32,6 +32,16 @@ fn the_printed_steps_protect_a_service() {
     on_several_hosts("service.py", "databases");
 }
 
+/// `verify` compares the code of installed triggers, so a change of it needs a way to accept the earlier code.
+#[test]
+fn the_guard_is_the_one_in_existing_migrations() {
+    for server in ["postgresql", "mariadb"] {
+        let printed = run(Command::new(gate::program()).args(["guard", server, "orders", "order/{id}"]));
+        let migration = format!("examples/spring/src/main/resources/db/migration/{server}/V2__guard.sql");
+        assert_eq!(printed.out, pages::page(&migration));
+    }
+}
+
 fn run_scenes(store: &str) {
     let output = run(Command::new(python())
         .arg("-B")
