@@ -282,6 +282,14 @@ def test_older_instance_is_saved_with_new_values_or_an_expression(fences, db, ro
     assert row.paid == 14
 
 
+def test_flush_after_a_test_case_passes_the_guard(store, row, other):
+    db = f"{store}-pass"
+    connections[db].ops.execute_sql_flush([f"DELETE FROM orders WHERE id = {row.id}"])
+    assert not orders(db).filter(id=row.id).exists()
+    with refused(Reason.MISSING_TOKEN):
+        pay(db, other)
+
+
 def test_thread_has_the_token_only_with_carry(fences, db, row):
     with ThreadPoolExecutor(1) as pool:
         with fences.hold(row.name):

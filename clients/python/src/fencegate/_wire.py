@@ -10,6 +10,9 @@ Tokens = Mapping[str, int]
 
 POSTGRES_FENCE = "SELECT fencegate.set_config('fencegate.fences', %s, true)"
 MYSQL_FENCE = "SET fencegate = ON, @fencing_fences = %s"
+POSTGRES_GUARD_OFF = "SET LOCAL fencing.guard = 'off'"
+MYSQL_GUARD_OFF = "SET @fencing_guard = 'off'"
+MYSQL_GUARD_ON = "SET @fencing_guard = NULL"
 
 
 def check_name(name: str) -> None:

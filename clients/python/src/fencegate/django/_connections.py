@@ -12,7 +12,9 @@ from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.base.operations import BaseDatabaseOperations
 
+from .. import _wire
 from .._calls import Call, Store, stores, within
 from .._errors import UsageError
 from .._patch import Method, wrap
@@ -32,6 +34,7 @@ def install() -> None:
     wrap(BaseDatabaseWrapper, "_prepare_cursor", _prepare_cursor)
     wrap(BaseDatabaseWrapper, "_commit", _commit)
     wrap(BaseDatabaseWrapper, "_rollback", _rollback)
+    wrap(BaseDatabaseOperations, "execute_sql_flush", _flush)
     watch_instances(_unfenced)
     stores.append(_Django())
 
@@ -113,6 +116,15 @@ def _commit(commit: Method, db: BaseDatabaseWrapper) -> None:
 def _rollback(rollback: Method, db: BaseDatabaseWrapper) -> None:
     transactions.pop(db, None)
     rollback(db)
+
+
+def _flush(flush: Method, operations: BaseDatabaseOperations, statements: list[str]) -> None:
+    """`TransactionTestCase` and `manage.py flush` empty all tables, which no lock could allow."""
+    if operations.connection.vendor == "postgresql":
+        statements = [_wire.POSTGRES_GUARD_OFF, *statements]
+    elif operations.connection.vendor == "mysql":
+        statements = [_wire.MYSQL_GUARD_OFF, *statements, _wire.MYSQL_GUARD_ON]
+    flush(operations, statements)
 
 
 _unfenced: set[str] = set()
