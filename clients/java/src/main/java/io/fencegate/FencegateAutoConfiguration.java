@@ -6,19 +6,19 @@ import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.redisson.api.RedissonClient;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.AutoConfigureOrder;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Fallback;
+import org.springframework.core.Ordered;
 import org.springframework.core.env.Environment;
 
 /** Spring Boot finds this class by itself. It makes the {@link Fences} bean, and fences the stores. */
-@AutoConfiguration(afterName = {
-    "org.redisson.spring.starter.RedissonAutoConfigurationV2",
-    "org.springframework.cloud.zookeeper.ZookeeperAutoConfiguration",
-})
+@AutoConfiguration
+@AutoConfigureOrder(Ordered.LOWEST_PRECEDENCE) // Any starter may make the lock client.
 public final class FencegateAutoConfiguration {
     private FencegateAutoConfiguration() {
     }

@@ -27,8 +27,12 @@ import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.retry.RetryNTimes;
 import org.junit.jupiter.api.Test;
+import org.redisson.api.RedissonClient;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.context.annotation.Configurations;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
@@ -47,6 +51,21 @@ class BootIT {
         String lock = name(newOrder());
         long leftMs = shop.getBean(Fences.class).with(lock, () -> REDISSON.getLock(lock).remainTimeToLive());
         assertEquals(60, leftMs / 60_000.0, 5);
+    }
+
+    @Test
+    void lockClientMayComeFromAnyStarter() {
+        Class<?>[] sorted = Configurations.getClasses(AutoConfigurations.of(FencegateAutoConfiguration.class, Starter.class));
+        try (AnnotationConfigApplicationContext context = new AnnotationConfigApplicationContext(sorted)) {
+            assertNotNull(context.getBean(Fences.class));
+        }
+    }
+
+    static class Starter {
+        @Bean(destroyMethod = "")
+        RedissonClient redisson() {
+            return REDISSON;
+        }
     }
 
     @Test
