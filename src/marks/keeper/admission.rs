@@ -153,13 +153,15 @@ enum Early {
     Unconfirmed(Vec<usize>),
 }
 
-impl<'k, 'a> Admission<'k, 'a> {
+impl<'a> Admission<'_, 'a> {
     /// Says where a warning about the request's tokens goes.
     pub(crate) fn warning_to(mut self, warnings: &'a Warnings) -> Self {
         self.warnings = Some(warnings);
         self
     }
+}
 
+impl<'k> Admission<'k, '_> {
     /// Adds what a raise remembers of the request: the client's statement, and for each ask what the request
     /// does with its resource.
     pub(crate) fn described(mut self, stated: &Stated, access: impl Fn(usize) -> Access) -> Self {
