@@ -26,7 +26,7 @@ final class OrmSession extends BaseSessionEventListener {
     private static final ThreadLocal<Map<OrmSession, Boolean>> UNBOUND = ThreadLocal.withInitial(WeakHashMap::new);
 
     private final transient SessionImplementor session;
-    private transient Map<Object, EntitySnapshot> detached = new IdentityHashMap<>();
+    private transient Map<Object, EntitySnapshot> detached = new IdentityHashMap<>(1);
     private transient volatile Thread lastThread;
 
     private OrmSession(SessionImplementor session) {
@@ -111,7 +111,7 @@ final class OrmSession extends BaseSessionEventListener {
 
     /** After the application's own {@code clear}, the entities would be detached without this library too. */
     void forgetAll() {
-        detached = new IdentityHashMap<>();
+        detached = new IdentityHashMap<>(1);
     }
 
     @Override

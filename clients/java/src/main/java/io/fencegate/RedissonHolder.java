@@ -1,6 +1,7 @@
 package io.fencegate;
 
 import java.nio.charset.StandardCharsets;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.TimeoutException;
 import org.redisson.RedissonObject;
@@ -22,11 +23,13 @@ record RedissonHolder(RedissonClient redisson, RLock lock, long thread) {
             number = math.max(number, last + 1)
         end
         local token = string.format('%.0f', number)
-        local expiry = string.format('%.0f', math.floor(number / 1000) + 86400000)
+        local seconds = string.format('%d', math.floor(number / 1000000) - time[1] + 86400)
         for at = 2, #KEYS do
-            local lasts = redis.call('PTTL', KEYS[at]) == -1
-            redis.call('SET', KEYS[at], token)
-            if not lasts then redis.call('PEXPIREAT', KEYS[at], expiry) end
+            if redis.call('PTTL', KEYS[at]) == -1 then
+                redis.call('SET', KEYS[at], token)
+            else
+                redis.call('SET', KEYS[at], token, 'EX', seconds)
+            end
         end
         return token
         """;
@@ -55,7 +58,10 @@ record RedissonHolder(RedissonClient redisson, RLock lock, long thread) {
 
     private String eval(String script, List<String> keys, Object... arguments) {
         // A NameMapper would change keys that are strings, but these are final already.
-        List<Object> bytes = keys.stream().<Object>map(key -> key.getBytes(StandardCharsets.UTF_8)).toList();
+        List<Object> bytes = new ArrayList<>(keys.size());
+        for (String key : keys) {
+            bytes.add(key.getBytes(StandardCharsets.UTF_8));
+        }
         RScript scripts = redisson.getScript(StringCodec.INSTANCE);
         return scripts.eval(lock.getName(), RScript.Mode.READ_WRITE, script, RScript.ReturnType.VALUE, bytes, arguments);
     }

@@ -136,7 +136,7 @@ final class Scope {
         RuntimeException failure = call.failure();
         if (failure == null) {
             // The refusal may have hit a login, an unwrapped connection, or a thread without the token.
-            return Refusals.inSql(thrown);
+            return thrown == null ? null : Refusals.inSql(thrown);
         }
         if (thrown != null && !Refusals.causes(thrown).contains(failure)) {
             failure.addSuppressed(thrown);

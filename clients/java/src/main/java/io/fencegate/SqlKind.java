@@ -26,6 +26,10 @@ enum SqlKind {
     }
 
     static SqlKind of(String sql) {
+        // Most statements come from an ORM, and need no regular expression.
+        if ((sql.startsWith("select ") || sql.startsWith("update ") || sql.startsWith("insert ")) && sql.indexOf(';') < 0) {
+            return PLAIN;
+        }
         Matcher blank = BLANK.matcher(sql);
         int first = blank.lookingAt() ? blank.end() : 0;
         boolean mayBeSeveral = sql.indexOf(';') >= 0 && SECOND_STATEMENT.matcher(sql).find();

@@ -91,7 +91,7 @@ class LocksIT {
     void onlyANewCounterExpires() {
         FENCES.with(lock, Site::token);
         long token = FENCES.with(lock, Site::token);
-        assertEquals(token / 1000 + Duration.ofDays(1).toMillis(), REDISSON.getBucket(counter).getExpireTime());
+        assertEquals(token / 1000 + Duration.ofDays(1).toMillis(), REDISSON.getBucket(counter).getExpireTime(), 60_000.0);
         long ahead = token + 1_000_000_000_000L;
         REDISSON.getAtomicLong(counter).set(ahead);
         assertEquals(ahead + 1, FENCES.with(lock, Site::token));
