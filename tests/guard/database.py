@@ -15,9 +15,14 @@ ORACLE = INSTALLED / "mysql-server/bin"
 ENVIRONMENT = {**os.environ, "PGPASSWORD": "secret", "MYSQL_PWD": "secret", "LC_ALL": "C.UTF-8"}
 
 
+def migrator(rights):
+    """An account of MySQL or MariaDB that has only the rights which docs/lock-down.md asks for."""
+    return f"CREATE USER migrator IDENTIFIED BY 'secret';\nGRANT {rights} ON shop.* TO migrator;\n"
+
+
 class Servers(Site):
     def start_mariadb(self):
-        self.need("mysql")
+        self.start_mysql(migrator("TRIGGER, SELECT"))
 
     def start_oracle(self):
         options = [ORACLE / "mysqld", "--no-defaults", f"--datadir={self.folder}/oracle", f"--tmpdir={self.folder}"]
@@ -25,7 +30,8 @@ class Servers(Site):
         options += ["--user=root"] * (os.geteuid() == 0)
         self.run([*options, "--initialize-insecure"], user={})
         users = self.folder / "oracle.sql"
-        users.write_text("CREATE DATABASE shop;\nCREATE USER app IDENTIFIED BY 'secret';\nGRANT ALL ON shop.* TO app;\n")
+        shop = "CREATE DATABASE shop;\nCREATE USER app IDENTIFIED BY 'secret';\nGRANT ALL ON shop.* TO app;\n"
+        users.write_text(shop + migrator("TRIGGER, SELECT, LOCK TABLES"))
         options += ["--bind-address=127.0.0.1", f"--port={self.ports[3306]}", f"--socket={self.folder}/oracle.socket"]
         options += ["--mysqlx=OFF", f"--init-file={users}", "--log-bin-trust-function-creators", "--sync-binlog=0"]
         self.serve("oracle", options, lambda: self.sql("mysql", "SELECT 1"), user={})
@@ -67,6 +73,7 @@ class Database:
         self.is_postgres = product == "postgres"
         self.protocol = "postgres" if self.is_postgres else "mysql"
         self.gate = site.ports[GATE_PORTS[self.protocol]]
+        self.store = site.ports[STORE_PORTS[self.protocol]]
         self.user = "owner" if self.is_postgres else "app"
         site.need("oracle" if product == "mysql" else product)
         if self.is_postgres:
@@ -77,7 +84,7 @@ class Database:
                 time.sleep(0.05)
             site.sql("postgres", "CREATE USER owner PASSWORD 'secret'; ALTER DATABASE shop OWNER TO owner")
         self.set_rule("missing: pass")
-        self.session = self.connect(site.ports[STORE_PORTS[self.protocol]])
+        self.session = self.connect(self.store)
 
     def source(self, word):
         return f"{{ startup_option: fencegate.{word} }}" if self.is_postgres else f"{{ connection_attribute: fencing_{word} }}"
@@ -112,10 +119,13 @@ class Database:
 
     def script(self, text):
         """Runs it with the server's own client, through the gate."""
+        return self.script_as(self.user, self.gate, text)
+
+    def script_as(self, user, port, text):
         if self.is_postgres:
-            client = [PROGRAMS["initdb"].with_name("psql"), "-X", "-v", "ON_ERROR_STOP=1", "-p", self.gate, "-U", self.user]
+            client = [PROGRAMS["initdb"].with_name("psql"), "-X", "-v", "ON_ERROR_STOP=1", "-p", port, "-U", user]
         else:
-            client = [ORACLE / "mysql" if self.product == "mysql" else "mariadb", "--no-defaults", "-P", self.gate, "-u", self.user]
+            client = [ORACLE / "mysql" if self.product == "mysql" else "mariadb", "--no-defaults", "-P", port, "-u", user]
         return self.site.attempt(*client, "-h", "127.0.0.1", "shop", text=text)
 
     def printed(self, *words):

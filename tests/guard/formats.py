@@ -1,4 +1,4 @@
-"""The arguments of `guard`, and its migrations in Python."""
+"""The arguments of `guard`, its migrations in Python, and the rights that they need."""
 
 import runpy
 import sys
@@ -53,6 +53,26 @@ def a_revision_passes_through_sqlalchemy(db):
     assert "${" not in db.printed(*words), "Flyway would take it for a placeholder"
 
 
+def the_stated_rights_are_enough(db):
+    """The service's own account makes the changes, and the guard belongs to another one."""
+    db.sql("CREATE TABLE bills (id integer PRIMARY KEY, paid integer)", "INSERT INTO bills VALUES (7, 0)")
+    if db.is_postgres:
+        db.site.sql("postgres", "CREATE USER migrator PASSWORD 'secret'; GRANT CREATE ON SCHEMA public TO migrator")
+        db.site.sql("postgres", f"ALTER TABLE bills OWNER TO migrator; GRANT SELECT, UPDATE, DELETE ON bills TO {db.user}")
+
+    def migrate(*words):
+        ended = db.script_as("migrator", db.store, db.printed("bills", "bill/{id}", *words))
+        assert ended.returncode == 0, ended.stderr
+
+    # A second run replaces the guard.
+    for _ in range(2):
+        migrate()
+        db.needs("UPDATE bills SET paid = 1", "bill/7")
+        db.needs("DELETE FROM bills", "bill/7")
+    migrate("--remove")
+    db.expect("passes", "UPDATE bills SET paid = 1")
+
+
 def wrong_arguments_print_no_sql(db):
     wrong = [("t", pattern) for pattern in ["", "{", "a}", "{}", "{id", "{id:x}", "a\n"]]
     wrong += [(table, "a") for table in ["a.", "a.b.c", '"a', '"a"b']]
@@ -61,5 +81,5 @@ def wrong_arguments_print_no_sql(db):
         assert (ended.returncode, ended.stdout) == (2, ""), ended
 
 
-SCENES = [django_migrates_in_both_directions]
+SCENES = [django_migrates_in_both_directions, the_stated_rights_are_enough]
 OF_POSTGRES = [a_revision_passes_through_sqlalchemy, wrong_arguments_print_no_sql]

@@ -85,13 +85,13 @@ class Site:
         self.sql("postgres", TABLE)
         self.sql("postgres", page.gate_user("PostgreSQL"))
 
-    def start_mysql(self):
+    def start_mysql(self, accounts=""):
         # At its start, MariaDB deletes all temporary tables in its `tmpdir`, also those of other servers.
         options = ["--no-defaults", f"--datadir={self.folder}/mysql", f"--tmpdir={self.folder}", "--innodb-log-file-size=4M"]
         self.run([PROGRAMS["mariadb-install-db"], *options, "--skip-test-db"])
         users = self.folder / "users.sql"
         shop = "CREATE DATABASE shop;\nCREATE USER app IDENTIFIED BY 'secret';\nGRANT ALL ON `shop%`.* TO app;\n"
-        users.write_text(shop + page.gate_user("MariaDB").replace("; ", ";\n"))
+        users.write_text(shop + accounts + page.gate_user("MariaDB").replace("; ", ";\n"))
         options += ["--bind-address=127.0.0.1", f"--port={self.ports[3306]}", f"--socket={self.folder}/mysql.socket"]
         options += ["--skip-name-resolve", f"--init-file={users}", "--innodb-flush-log-at-trx-commit=0"]
         # With this setting, newer versions would refuse some of the stale writes themselves.
