@@ -97,8 +97,9 @@ fn drops_and_creates(server: &Service, clients: [String; 2]) {
         .start(server.port);
     let catch = format!("127.0.0.1:{}=mysql://127.0.0.1:{}/app", server.port, gate.port);
     let job = |token: u64, client: &str, words: &str| {
+        // These clients write an error in pieces, so on standard error a message of `hold` could split it.
         let script = format!(
-            "{client} --no-defaults -h 127.0.0.1 -P {} -u me {words}",
+            "{client} --no-defaults -h 127.0.0.1 -P {} -u me {words} 2>&1",
             server.port
         );
         run(hold(token, &catch, &script).env("MYSQL_PWD", PASSWORD))
