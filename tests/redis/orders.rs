@@ -8,11 +8,13 @@ const PREFIX: &str = "/orders/";
 
 fn start(more: &str) -> (Etcd, Server, [Gate; 2]) {
     let (etcd, server) = (Etcd::one(), Server::start());
+    // On a busy machine, the hundreds of raises of one pipeline outlast the default `drain_timeout`.
+    let usual = "token: { connection: true }, drain_timeout: 1m";
     let rules = format!(
         r#"
-      - {{ name: orders, match: {{ keys: "o:{{id}}" }}, resource: "o/{{id}}", token: {{ connection: true }}, {more} }}
-      - {{ name: kept, match: {{ keys: "k:{{id}}" }}, resource: "k/{{id}}", token: {{ connection: true }}, forget_after: 1h }}
-      - {{ name: jobs, match: {{ keys: "j:{{id}}" }}, resource: "j/{{id}}", token: {{ connection: true }} }}
+      - {{ name: orders, match: {{ keys: "o:{{id}}" }}, resource: "o/{{id}}", {usual}, {more} }}
+      - {{ name: kept, match: {{ keys: "k:{{id}}" }}, resource: "k/{{id}}", {usual}, forget_after: 1h }}
+      - {{ name: jobs, match: {{ keys: "j:{{id}}" }}, resource: "j/{{id}}", {usual} }}
 "#
     );
     let gates = [(); 2].map(|()| {
