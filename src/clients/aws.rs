@@ -1,8 +1,15 @@
-//! The job's keys for S3, from the variables and files that the AWS tools read. No service is asked for keys.
+//! Keys for S3, and our own requests' signatures. `job.rs` finds the job's keys where the AWS tools do. `role.rs` holds
+//! those of a gate. Both get the keys of a role from `source.rs`.
 
-use std::path::PathBuf;
+mod job;
+mod process;
+mod profile;
+mod role;
+mod source;
+mod web_identity;
+
+use std::io;
 use std::time::SystemTime;
-use std::{fs, io};
 
 use aws_credential_types::Credentials;
 use aws_sigv4::http_request::{
@@ -13,26 +20,66 @@ use aws_sigv4::sign::v4::{SigningParams, calculate_signature, generate_signing_k
 use percent_encoding::percent_decode_str;
 use ring::digest::{SHA256, digest};
 
+use self::job::{Found, Job};
+#[allow(unused_imports, reason = "for `init`")]
+pub(crate) use self::process::split_words;
+pub(crate) use self::role::{NoKeys, Role};
+pub(crate) use self::source::{KeysError, Source};
+pub(crate) use self::web_identity::{StsUrl, WebIdentity};
 use crate::base::percent::encoded;
-use crate::endpoint::{variable, variable_os};
 
 pub(crate) struct Keys {
     credentials: Credentials,
     pub region: String,
+    /// `None` for keys from variables or files.
+    pub source: Option<Source>,
 }
 
 impl Keys {
-    /// `region` is the bucket's region, if the store has named it.
-    pub fn find(region: Option<&str>) -> Option<Keys> {
-        let credentials =
-            credentials(|key| variable(&key.to_uppercase())).or_else(|| credentials(in_profile))?;
-        let region = region
-            .map(str::to_owned)
-            .or_else(|| variable("AWS_REGION"))
-            .or_else(|| variable("AWS_DEFAULT_REGION"))
-            .or_else(|| in_profile("region"))
-            .unwrap_or_else(|| "us-east-1".into());
-        Some(Keys { credentials, region })
+    /// The job's keys. `region` is the bucket's region, if the store has named it. An error means that the job has a
+    /// role, but gets no keys for it.
+    pub async fn find(region: Option<&str>) -> Result<Option<Keys>, KeysError> {
+        match Job::of_process().find()? {
+            Some(Found::Fixed(credentials)) => Ok(Some(Keys::new(credentials, region, None))),
+            Some(Found::Role(source)) => Keys::fetch(source, region).await.map(Some),
+            None => Ok(None),
+        }
+    }
+
+    /// The job's keys if they stand in a variable or a file. It asks no source.
+    pub fn find_fixed(region: Option<&str>) -> Option<Keys> {
+        match Job::of_process().find() {
+            Ok(Some(Found::Fixed(credentials))) => Some(Keys::new(credentials, region, None)),
+            Ok(Some(Found::Role(_)) | None) | Err(_) => None,
+        }
+    }
+
+    /// Whether the job has keys or a role. It asks no source.
+    pub fn are_configured() -> bool {
+        !matches!(Job::of_process().find(), Ok(None))
+    }
+
+    /// The keys of this source. Without a `region`, they have that of the job.
+    pub async fn fetch(source: Source, region: Option<&str>) -> Result<Keys, KeysError> {
+        let credentials = job::keys_of(source.clone()).await?;
+        Ok(Keys::new(credentials, region, Some(source)))
+    }
+
+    /// Replaces the keys of a role if half of their life is over.
+    pub async fn renew(&mut self) -> Result<(), KeysError> {
+        if let Some(source) = &self.source {
+            self.credentials = job::keys_of(source.clone()).await?;
+        }
+        Ok(())
+    }
+
+    fn new(credentials: Credentials, region: Option<&str>, source: Option<Source>) -> Keys {
+        let region = region.map_or_else(|| Job::of_process().region(), str::to_owned);
+        Keys {
+            credentials,
+            region,
+            source,
+        }
     }
 
     pub fn access_key(&self) -> &str {
@@ -44,7 +91,7 @@ impl Keys {
     }
 
     pub fn are_temporary(&self) -> bool {
-        self.credentials.session_token().is_some()
+        self.credentials.session_token().is_some() || self.credentials.expiry().is_some()
     }
 
     pub fn with_wrong_secret(&self) -> Keys {
@@ -52,6 +99,7 @@ impl Keys {
         Keys {
             credentials: Credentials::new(self.access_key(), secret, None, None, "job"),
             region: self.region.clone(),
+            source: None,
         }
     }
 
@@ -107,6 +155,16 @@ impl Keys {
         fields: &[(&str, &str)],
         body: SignableBody<'_>,
     ) -> io::Result<Vec<(&'static str, String)>> {
+        // The store's refusal of such keys would look like a lock-down.
+        if self
+            .credentials
+            .expiry()
+            .is_some_and(|end| end <= SystemTime::now())
+        {
+            return Err(io::Error::other(
+                "the keys of the job's role have expired meanwhile; try again",
+            ));
+        }
         let mut settings = SigningSettings::default();
         settings.percent_encoding_mode = PercentEncodingMode::Single;
         settings.uri_path_normalization_mode = UriPathNormalizationMode::Disabled;
@@ -142,40 +200,3 @@ impl Keys {
             .collect())
     }
 }
-
-fn credentials(get: impl Fn(&str) -> Option<String>) -> Option<Credentials> {
-    Some(Credentials::new(
-        get("aws_access_key_id")?,
-        get("aws_secret_access_key")?,
-        get("aws_session_token"),
-        None,
-        "job",
-    ))
-}
-
-/// A value of the job's profile.
-fn in_profile(key: &str) -> Option<String> {
-    let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".into());
-    let headings = [format!("[{profile}]"), format!("[profile {profile}]")];
-    FILES.iter().find_map(|(name, file)| {
-        let usual = || Some(PathBuf::from(variable_os("HOME")?).join(".aws").join(file));
-        let path = variable_os(name).map(PathBuf::from).or_else(usual)?;
-        let text = fs::read_to_string(path).ok()?;
-        let section = text
-            .lines()
-            .map(str::trim)
-            .skip_while(|line| !headings.iter().any(|heading| heading == line))
-            .skip(1)
-            .take_while(|line| !line.starts_with('['));
-        let (_, value) = section
-            .filter_map(|line| line.split_once('='))
-            .find(|(name, _)| name.trim() == key)?;
-        Some(value.trim().to_owned())
-    })
-}
-
-/// The files in `~/.aws`, each with the variable that names another place for it.
-const FILES: [(&str, &str); 2] = [
-    ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
-    ("AWS_CONFIG_FILE", "config"),
-];

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
+use super::aws::KeysError;
 use super::postgres::text_of;
 use super::redis::NoReply;
 use crate::base::Reason;
@@ -29,6 +30,9 @@ pub(crate) enum ClientError {
         user: String,
         places: &'static str,
     },
+    /// The job has a role for S3, and gets no keys for it. Nothing was sent.
+    #[error(transparent)]
+    Keys(#[from] KeysError),
     /// The request may have been sent, and no answer has come.
     #[error(transparent)]
     InDoubt(io::Error),
@@ -89,6 +93,7 @@ impl ClientError {
             ClientError::Rejected { kind, .. } => *kind == Rejection::Internal,
             ClientError::InDoubt(_) => true,
             ClientError::Login { .. }
+            | ClientError::Keys(_)
             | ClientError::Tls(_)
             | ClientError::Unreachable(_)
             | ClientError::Url(_) => false,

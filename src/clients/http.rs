@@ -8,7 +8,8 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Request, Response};
 
-use super::aws;
+use super::aws::{Keys, KeysError};
+use super::xml::xml_element;
 use crate::clients::variable;
 use crate::endpoint::Endpoint;
 use crate::net::{Stream, ask};
@@ -21,21 +22,25 @@ pub(crate) enum Login {
         user: Option<String>,
         password: String,
     },
-    S3(aws::Keys),
+    S3(Keys),
 }
 
 impl Endpoint {
-    /// The job's login for an HTTP listener whose `clients` have these kinds.
-    pub(crate) fn http_login(&self, kinds: &[LoginKind]) -> Login {
+    /// The job's login for an HTTP listener whose `clients` have these kinds. A role comes last, because a gate
+    /// can't check temporary keys.
+    pub(crate) async fn http_login(&self, kinds: &[LoginKind]) -> Result<Login, KeysError> {
         let crate::endpoint::Login { user, password, .. } = self.login();
         let found = kinds.iter().find_map(|kind| match (kind, user.as_deref()) {
-            (LoginKind::S3, None) => aws::Keys::find(None).map(Login::S3),
+            (LoginKind::S3, None) => Keys::find_fixed(None).map(Login::S3),
             (LoginKind::Password, user @ Some(_)) | (LoginKind::Bearer, user @ None) => {
                 Login::with_password(user, password.clone())
             }
             _ => None,
         });
-        found.unwrap_or(Login::Anonymous)
+        if found.is_none() && user.is_none() && kinds.contains(&LoginKind::S3) {
+            return Ok(Keys::find(None).await?.map_or(Login::Anonymous, Login::S3));
+        }
+        Ok(found.unwrap_or(Login::Anonymous))
     }
 }
 
@@ -50,15 +55,18 @@ pub(crate) struct Head<'h> {
 
 impl Login {
     /// The job's credentials for the store that has sent this refusal.
-    pub fn after(refusal: &Response<Bytes>, url: &Endpoint) -> Option<Login> {
+    pub async fn after(refusal: &Response<Bytes>, url: &Endpoint) -> Result<Option<Login>, KeysError> {
         let crate::endpoint::Login { user, password, .. } = url.login();
-        let user = user.as_deref();
+        let with_password = Login::with_password(user.as_deref(), password);
         if s3_code(refusal).is_none() {
-            return Login::with_password(user, password);
+            return Ok(with_password);
         }
-        let keys = aws::Keys::find(region_in(refusal)).map(Login::S3);
+        let region = region_in(refusal);
         // A gate can have clients of both kinds.
-        keys.or_else(|| Login::with_password(user, password).filter(|_| refusal.status() == 401))
+        match with_password.filter(|_| refusal.status() == 401) {
+            Some(login) => Ok(Some(Keys::find_fixed(region).map_or(login, Login::S3))),
+            None => Ok(Keys::find(region).await?.map(Login::S3)),
+        }
     }
 
     /// Takes the region that a refusal of S3 names, as the AWS tools do. True if the request is worth another try.
@@ -127,7 +135,7 @@ pub(crate) fn is_of_s3(answer: &Response<Bytes>) -> bool {
 
 /// The code of an S3 error. The rest of the body is never shown, because it may repeat a session token.
 pub(crate) fn s3_code(answer: &Response<Bytes>) -> Option<&str> {
-    element(answer, "Code").filter(|code| code.len() <= 64)
+    xml_element(answer, "Code").filter(|code| code.len() <= 64)
 }
 
 /// `None` if the answer is the store's own. The detail is in a field, in JSON, or in an error of S3.
@@ -136,24 +144,20 @@ pub(crate) fn refusal_in(answer: &Response<Bytes>) -> Option<Refusal> {
     let problem: serde_json::Value = serde_json::from_slice(answer.body()).unwrap_or_default();
     let detail = field(answer, "fencegate-detail")
         .or(problem["detail"].as_str())
-        .or(element(answer, "Message"));
+        .or(xml_element(answer, "Message"));
     Some(Refusal::new(reason, detail.unwrap_or_default()))
 }
 
 fn region_in(answer: &Response<Bytes>) -> Option<&str> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
-    let named = [field(answer, "x-amz-bucket-region"), element(answer, "Region")];
+    let named = [
+        field(answer, "x-amz-bucket-region"),
+        xml_element(answer, "Region"),
+    ];
     named
         .into_iter()
         .flatten()
         .find(|name| (1..=64).contains(&name.len()) && name.bytes().all(is_plain))
-}
-
-/// The text of an element in an error of S3.
-fn element<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
-    let body = std::str::from_utf8(answer.body()).ok()?;
-    let (_, rest) = body.split_once(&format!("<{name}>"))?;
-    Some(rest.split_once(&format!("</{name}>"))?.0)
 }
 
 pub(crate) fn field<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {

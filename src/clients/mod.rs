@@ -7,6 +7,7 @@ pub(crate) mod http;
 pub(crate) mod mysql;
 pub(crate) mod postgres;
 pub(crate) mod redis;
+mod xml;
 
 pub(crate) use self::error::{ClientError, Rejection, in_time, within};
 use crate::endpoint::Endpoint;

@@ -18,6 +18,7 @@ use super::tree::Value;
 use super::url::{Target, Url};
 use super::url_options::UrlTls;
 use super::values::{Bind, Count, Name, Positive, show_duration};
+use crate::clients::aws::Role;
 use crate::decide::rules::Fenced;
 use crate::net::{ClientTls, ServerTls};
 use crate::section;
@@ -64,6 +65,8 @@ pub struct Listener {
     /// The way to the Sentinels, if the backend's URL names some.
     pub(crate) sentinels: Option<SentinelAccess>,
     pub(crate) access: Access,
+    /// The role with which the gate logs in to S3. The server renews its keys.
+    pub(crate) role: Option<Arc<Role>>,
     /// The warnings about its whole configuration, for the admin address.
     pub(crate) all_warnings: OnceLock<Arc<[String]>>,
     /// Set when all listeners are read.
@@ -211,6 +214,7 @@ impl ListenerKeys {
             access: reader.access.clone(),
             all_warnings: OnceLock::new(),
             all_binds: OnceLock::new(),
+            role: None,
             places: self.places.clone(),
         }))
     }

@@ -28,6 +28,7 @@ mod process;
 mod proxy;
 mod published;
 mod reader;
+mod role;
 mod rule;
 mod secret;
 mod secret_text;
@@ -67,6 +68,7 @@ pub use self::process::{Admin, Log, LogFormat};
 pub use self::proxy::{Tlv, accept_proxy};
 pub use self::published::{example, json_schema, reference, wrapped};
 pub use self::reader::{Item, Map, Places, Reader};
+pub(crate) use self::role::{CommandWord, WebIdentityKeys};
 pub use self::rule::{
     AllowKeys, FormatKeys, ReadRule, TermKeys, TokenExpression, UnmatchedKeys, build_rules, fences_of,
 };

@@ -2,7 +2,6 @@
 //! `Fencegate-Claim`, or a first line in plain TCP. The gate answers it itself, once the older writes have settled.
 
 use std::borrow::Cow;
-use std::io;
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -16,6 +15,7 @@ use super::term::Term;
 use super::via::{Question, claim_over_tcp};
 use super::{FAILED, LOST, Options, RETRY, SILENT_MAX, Stop};
 use crate::base::Reason;
+use crate::clients::ClientError;
 use crate::clients::http::{Head, PASSWORD};
 use crate::endpoint::{Endpoint, Protocol};
 use crate::report::{Refusal, RefusalKind};
@@ -69,8 +69,9 @@ impl Claim {
                     asking.await
                 }
             };
-            let answer = answer.map_err(|error| {
-                Stop::failed(format!("{url} can't be claimed: no gate answers there: {error}"))
+            let answer = answer.map_err(|error| match error {
+                ClientError::Keys(error) => Stop::failed(format!("{url} can't be claimed: {error}")),
+                error => Stop::failed(format!("{url} can't be claimed: no gate answers there: {error}")),
             })?;
             let why = match answer {
                 Outcome::Made => return Ok(()),
@@ -110,14 +111,18 @@ impl Claim {
         Stop::new(if is_stale { LOST } else { FAILED }, message)
     }
 
-    async fn ask(&self, presented: &Presented, header: &str) -> io::Result<Outcome> {
+    async fn ask(&self, presented: &Presented, header: &str) -> Result<Outcome, ClientError> {
         match self.gate.protocol {
-            Protocol::Tcp => claim_over_tcp(&self.gate, presented).await.map(Outcome::of_tcp),
+            Protocol::Tcp => Ok(Outcome::of_tcp(claim_over_tcp(&self.gate, presented).await?)),
             _ => Ok(Outcome::of_http(&self.ask_over_http(presented, header).await?)),
         }
     }
 
-    async fn ask_over_http(&self, presented: &Presented, header: &str) -> io::Result<Response<Bytes>> {
+    async fn ask_over_http(
+        &self,
+        presented: &Presented,
+        header: &str,
+    ) -> Result<Response<Bytes>, ClientError> {
         let place = &self.gate.places[0];
         let slash = if self.gate.rest.starts_with('/') { "" } else { "/" };
         let target = &format!("{slash}{}", self.gate.rest);
@@ -139,10 +144,8 @@ impl Claim {
             target,
             fields: &fields,
         };
-        self.gate
-            .http_login(&kinds.unwrap_or_default())
-            .ask(place.connect().await?, head, b"")
-            .await
+        let login = self.gate.http_login(&kinds.unwrap_or_default()).await?;
+        Ok(login.ask(place.connect().await?, head, b"").await?)
     }
 }
 

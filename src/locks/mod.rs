@@ -34,8 +34,6 @@ use std::pin::Pin;
 use std::time::Duration;
 
 pub(crate) use self::election::{Candidacy, Election, Identity, IdentityError};
-pub use self::exec::asked;
-pub(crate) use self::exec::{is_asked, unblock_signals};
 pub use self::lease::{Lease, Next};
 pub(crate) use self::mysql::Facts as MysqlFacts;
 use self::naming::Naming;
@@ -52,6 +50,8 @@ use crate::base::url::{Parts, Redactor, is_secret};
 use crate::base::{Moment, Secret, Token, TokenFormat};
 pub(crate) use crate::clients::variable;
 use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
+pub use crate::net::command::asked;
+pub(crate) use crate::net::command::{is_asked, unblock_signals};
 
 /// One lock at some service.
 ///

@@ -4,6 +4,7 @@
 
 mod alarm;
 mod ask;
+pub(crate) mod command;
 mod dial;
 mod duplex;
 pub mod linger;

@@ -70,16 +70,20 @@ impl Certificates {
                 add(&name, Side::Backend, Arc::clone(tls) as _);
             }
         }
-        let credentials = config.listeners.iter().filter_map(|one| {
-            let (listener, watched) = (Arc::clone(&one.listener.name), one.settings.credentials()?);
-            let in_use = metrics.tls.credentials_in_use(&listener);
-            in_use.set(1);
-            Some(CredentialFiles {
-                listener,
-                watched,
-                in_use,
-            })
-        });
+        let credentials = config
+            .listeners
+            .iter()
+            .filter(|one| one.listener.role.is_none())
+            .filter_map(|one| {
+                let (listener, watched) = (Arc::clone(&one.listener.name), one.settings.credentials()?);
+                let in_use = metrics.tls.credentials_in_use(&listener);
+                in_use.set(1);
+                Some(CredentialFiles {
+                    listener,
+                    watched,
+                    in_use,
+                })
+            });
         let listeners = config.listeners.iter().map(|one| Arc::clone(&one.listener));
         Certificates {
             tls: all,

@@ -1,7 +1,7 @@
 //! The process around the gates: start, reload and stop.
 //!
 //! The start has this order: open the ledger, and mark it as in use → read the marks → start the keeper →
-//! start the cores → open the listeners → say "ready". The ledger comes first, so that a crash after the
+//! start the cores → fetch the keys of roles → open the listeners → say "ready". The ledger comes first, so that a crash after the
 //! first request is always noticed.
 //!
 //! The stop has this order: say "not ready", and close each connection after its answer → wait for
@@ -25,6 +25,7 @@ mod overtime;
 mod probe;
 mod proof;
 mod reload;
+mod roles;
 mod rollout;
 mod running;
 mod signals;

@@ -20,6 +20,7 @@ use super::note::Note;
 use super::overtime::{LONG, Overtime};
 use super::proof::Proof;
 use super::reload::{self, Watch};
+use super::roles::Roles;
 use super::signals::{Intent, Signals};
 use super::store::{Closer, Opened, without_memos};
 use super::systemd::Systemd;
@@ -62,6 +63,7 @@ pub struct Running {
     /// Ended at the stop.
     tasks: JoinSet<()>,
     certificates: JoinHandle<()>,
+    roles: Roles,
     probes: JoinSet<()>,
     admin: (oneshot::Sender<()>, JoinHandle<()>),
 }
@@ -106,6 +108,7 @@ impl Running {
         // Before the listeners open, so that no request raises a mark unconfirmed.
         let watcher = Watcher::new(&config.locks, &current_keeper, &metrics)?;
         watcher.start();
+        let roles = Roles::start(&config, &metrics).await;
         let mut listeners = Listeners::new(
             Arc::clone(&current_keeper),
             Arc::clone(&metrics),
@@ -174,6 +177,7 @@ impl Running {
             certificates: task::spawn(Certificates::of(&config, &metrics).watch()),
             probes: probe::probe(listeners.gates()),
             admin: (admin_stop, admin),
+            roles,
             current_keeper,
             metrics,
             log,
@@ -271,6 +275,8 @@ impl Running {
         reload::check_fixed(&changed)?;
         let effective = Effective::of(&config);
         reload::check_kinds(&self.config, &effective.kinds)?;
+        // Before the lock is taken, because a source can be slow.
+        runtime.block_on(self.roles.prepare(&config))?;
         let mut naming = Arc::clone(&self.naming).blocking_lock_owned();
         if reload::has_new_fences(&self.config, &config) {
             reload::check_marks(&self.current_keeper.get(), &effective.kinds)?;
@@ -311,6 +317,7 @@ impl Running {
         self.log.set_level(config.log.level);
         self.certificates.abort();
         self.certificates = task::spawn(Certificates::of(&config, &self.metrics).watch());
+        self.roles.replace(&config, &self.metrics);
         self.effective.store(Arc::new(effective));
         self.gates.store(Arc::new(self.listeners.gates().collect()));
         // This keeps the old rules until the cores have let go of them, so that no core has to free them.
@@ -375,6 +382,7 @@ impl Running {
         self.cores.join().await;
         self.tasks.abort_all();
         self.certificates.abort();
+        drop(self.roles);
         let (stop_admin, admin) = self.admin;
         drop(stop_admin);
         // A client that keeps its connection to the admin address must not delay the end of the process.

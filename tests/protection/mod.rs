@@ -6,6 +6,7 @@ mod direct;
 mod guard;
 mod guides;
 mod init;
+mod roles;
 mod strict;
 mod verify_http;
 mod verify_lock;

@@ -112,9 +112,17 @@ impl<'q> Question<'q> {
     }
 
     async fn ask_with(self, gate: &Endpoint, logins: &[LoginKind]) -> Result<Report, NoReport> {
+        // Before the time limit begins, because the source of a role has its own.
+        let login = gate
+            .http_login(logins)
+            .await
+            .map_err(|error| NoReport::Unreachable {
+                message: error.to_string(),
+                cause: Arc::new(error.into()),
+            })?;
         let asking = async {
             match gate.protocol {
-                Protocol::Http => self.over_http(gate, logins).await,
+                Protocol::Http => self.over_http(gate, &login).await,
                 Protocol::Redis => self.over_redis(gate, logins).await,
                 Protocol::Postgres => self.over_postgres(gate).await,
                 Protocol::Mysql => self.over_mysql(gate).await,
@@ -131,7 +139,7 @@ impl<'q> Question<'q> {
         }
     }
 
-    async fn over_http(self, gate: &Endpoint, logins: &[LoginKind]) -> Answer {
+    async fn over_http(self, gate: &Endpoint, login: &http::Login) -> Answer {
         let head = http::Head {
             method: "HEAD",
             host: self.host.unwrap_or(gate.host()),
@@ -139,7 +147,7 @@ impl<'q> Question<'q> {
             fields: &[(QUESTION_FIELD, if self.deletes { "DELETE" } else { "PUT" })],
         };
         let stream = connect(gate).await?;
-        let answer = gate.http_login(logins).ask(stream, head, b"").await?;
+        let answer = login.ask(stream, head, b"").await?;
         let field = |name| http::field(&answer, name);
         let detail = field("fencegate-detail").unwrap_or_default();
         let of_login = field(LOGIN_FIELD).map(|_| Refusal::new("login", detail));

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::credentials::Config;
 use super::kubeconfig::Exec;
 use crate::locks::Trouble;
-use crate::locks::exec::output_of;
+use crate::net::command::output_of;
 
 /// What a plugin has printed. It has no `Debug`, because it is secret.
 #[derive(Clone, Default, Deserialize)]

@@ -136,7 +136,8 @@ fn router(admin: Admin) -> Router {
 
 /// Answers 200 as long as writes can be admitted. A store that fails counts only with `?store`: writes with the highest
 /// token go on. A listener without a primary counts only with `?upstreams`: the others go on. The wait after a crash
-/// changes nothing, because only raises have to wait, and another instance could not help.
+/// changes nothing, because only raises have to wait, and another instance could not help. A role counts until its first keys
+/// have come, and later only with `?upstreams`.
 async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
     let (mut code, mut body) = readiness(&admin);
     let options = query.as_deref().unwrap_or_default().split('&');
@@ -195,7 +196,7 @@ async fn status(State(admin): State<Admin>) -> Json<Value> {
 fn readiness(admin: &Admin) -> (StatusCode, Value) {
     let keeper = admin.keeper();
     let owner = keeper.is_owner();
-    let ready = admin.ready.load(Ordering::SeqCst) && owner;
+    let ready = admin.ready.load(Ordering::SeqCst) && owner && upstreams::have_had_keys(admin);
     let code = if ready {
         StatusCode::OK
     } else {
@@ -223,6 +224,10 @@ fn readiness(admin: &Admin) -> (StatusCode, Value) {
     });
     if let Some(have_primaries) = upstreams::have_primaries(admin) {
         body["upstreams"] = json!(if have_primaries { "ok" } else { "failing" });
+    }
+    if let Some(why) = upstreams::why_no_keys(admin) {
+        body["upstreams"] = json!("failing");
+        body["keys_trouble"] = json!(why);
     }
     if let Some(status) = &status {
         body["owner"] = json!(status.owner);

@@ -1,6 +1,8 @@
 //! What the listeners know about the roles of their servers, for the status, readiness, metrics and events. An
 //! operator can overrule it.
 
+use std::time::SystemTime;
+
 use axum::Json;
 use axum::extract::{Request, State};
 use serde::Deserialize;
@@ -40,6 +42,24 @@ pub(super) fn have_primaries(admin: &Admin) -> Option<bool> {
     let all = findings(admin).into_iter();
     all.map(|(_, finding)| !finding.state.is_failing())
         .reduce(|all, one| all && one)
+}
+
+/// Whether the source of each role has given keys at least once.
+pub(super) fn have_had_keys(admin: &Admin) -> bool {
+    let gates = admin.gates.load();
+    let mut roles = gates.iter().filter_map(|(listener, _)| listener.role.as_ref());
+    roles.all(|role| role.has_had_keys())
+}
+
+/// Names a listener whose role has no valid keys. The cause is left out, because `/readyz` needs no admin token.
+pub(super) fn why_no_keys(admin: &Admin) -> Option<String> {
+    admin.gates.load().iter().find_map(|(listener, _)| {
+        listener.role.as_ref()?.check(SystemTime::now()).err()?;
+        Some(format!(
+            "the role of listener {} has no valid keys; the log says why",
+            listener.name
+        ))
+    })
 }
 
 pub(super) fn set_gauges(admin: &Admin) {

@@ -35,7 +35,9 @@ pub(super) async fn look<'u>(urls: &[&'u Endpoint]) -> io::Result<(Vec<Location<
             login: Login::Anonymous,
         };
         place.anonymous = place.read(&Login::Anonymous).await?;
-        place.login = Login::after(&place.anonymous, url).unwrap_or(Login::Anonymous);
+        place.login = Login::after(&place.anonymous, url)
+            .await?
+            .unwrap_or(Login::Anonymous);
         if let Login::S3(_) = place.login {
             let signed = place.read(&place.login).await?;
             place.login.learn_region(&signed);

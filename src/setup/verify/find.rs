@@ -195,7 +195,7 @@ impl Named<'_> {
         // Under `--via`, a signed request keeps the name of the local port.
         if gate.host.is_none()
             && gate.report().is_some_and(|report| report.knows_s3)
-            && aws::Keys::find(None).is_some()
+            && aws::Keys::are_configured()
         {
             gate.host = Some("127.0.0.1".into());
             gate.reports = reports(&gate, subject).await;

@@ -16,6 +16,7 @@ mod warn;
 
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use self::keys::Deletion;
 use self::line::Line;
@@ -147,6 +148,12 @@ impl<'a, S: ClientSide> Client<'a, S> {
         }
         if let Some(report) = plan.report.take() {
             return Box::pin(self.answer_question(plan.facts, &report)).await;
+        }
+        // Before the tokens are compared, because a request that can't be signed must not raise a mark.
+        if let Some(role) = &self.gate.listener.role
+            && let Err(why) = role.check(SystemTime::now())
+        {
+            return Box::pin(self.refuse_plan(&plan, why.into())).await;
         }
         if plan.facts.fencing.is_some() && plan.facts.write {
             plan.facts.fencing = Some(fencing(&self.space.scratch.claims));

@@ -1,11 +1,21 @@
 //! The keys below `upstream.credentials` of a listener that speaks HTTP.
 
+#![allow(
+    private_interfaces,
+    reason = "no caller outside the crate can name these sections"
+)]
+
+use std::sync::Arc;
+
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 
 use super::Login;
-use super::s3::Signer;
+use super::s3::{Keys, Signer};
 use crate::base::Secret;
-use crate::config::{AllowKeys, Credentials, File, Form, Optional, Reader};
+use crate::clients::aws::{Role, Source};
+use crate::config::{
+    AllowKeys, CommandWord, Credentials, File, Form, List, Optional, Reader, Section, WebIdentityKeys,
+};
 use crate::decide::rules::Allow;
 use crate::{scalars, section};
 
@@ -45,12 +55,18 @@ section! {
 section! {
     /// Keys for S3.
     pub struct S3Keys = "s3" {
-        /// The file with the access key ID.
-        access_key_file: File => "/run/secrets/access-key",
-        /// The file with the secret access key.
-        secret_key_file: File => "/run/secrets/secret-key",
+        /// The file with the access key ID. It is required, unless web_identity or credential_process gives the keys.
+        access_key_file: Optional<File> => "/run/secrets/access-key",
+        /// The file with the secret access key. It is required with access_key_file.
+        secret_key_file: Optional<File> => "/run/secrets/secret-key",
         /// For temporary keys: the file with the session token.
         session_token_file: Optional<File> => "/run/secrets/session-token",
+        /// In place of the files: a role whose keys STS gives in exchange for a token. fencegate renews them. The listener
+        /// needs clients or tls.client_ca_file.
+        web_identity: Optional<WebIdentityKeys>,
+        /// In place of the files: a program and its arguments. It prints keys as JSON, as for the AWS setting of this name.
+        /// fencegate runs it without a shell for each renewal. The listener needs clients or tls.client_ca_file.
+        credential_process: Optional<List<CommandWord>> => "[aws, configure, export-credentials]",
         /// The store's region.
         region: PlainName = "us-east-1",
         /// The Host field that the store gets. If left out, the store gets the client's Host field.
@@ -101,10 +117,48 @@ impl BearerKeys {
 }
 
 impl S3Keys {
-    fn load(self, reader: &mut Reader, allow: Option<Allow>) -> Option<Credentials<Login>> {
+    fn load(mut self, reader: &mut Reader, allow: Option<Allow>) -> Option<Credentials<Login>> {
+        let has_files = self
+            .places
+            .first_of(&["access_key_file", "secret_key_file", "session_token_file"]);
+        let source = match (
+            has_files,
+            self.web_identity.take(),
+            self.credential_process.take(),
+        ) {
+            (_, None, None) => return self.load_files(reader, allow),
+            (None, Some(source), None) => source,
+            (None, None, Some(words)) => Source::Process(words),
+            _ => {
+                let name = self.places.name();
+                let message = format!(
+                    "{name} needs exactly one of the files with keys, web_identity and credential_process"
+                );
+                reader.problem(self.places.at, message);
+                return None;
+            }
+        };
+        let login = Login::S3(Signer {
+            keys: Keys::Role(Arc::new(Role::new(source))),
+            region: self.region,
+            host: self.host,
+        });
+        Credentials::load(reader, &self.places, [], allow, move |_| Ok(login.clone()))
+    }
+
+    fn load_files(self, reader: &mut Reader, allow: Option<Allow>) -> Option<Credentials<Login>> {
+        if self.access_key_file.is_none() || self.secret_key_file.is_none() {
+            for name in ["access_key_file", "secret_key_file"]
+                .into_iter()
+                .filter(|name| !self.places.has(name))
+            {
+                reader.lacks(&self.places, &S3Keys::keys(), name);
+            }
+            return None;
+        }
         let files = [
-            ("access_key_file", Some(self.access_key_file)),
-            ("secret_key_file", Some(self.secret_key_file)),
+            ("access_key_file", self.access_key_file),
+            ("secret_key_file", self.secret_key_file),
             ("session_token_file", self.session_token_file),
         ];
         Credentials::load(reader, &self.places, files, allow, move |files| {
@@ -118,7 +172,7 @@ impl S3Keys {
                 "fencegate",
             );
             Ok(Login::S3(Signer {
-                keys,
+                keys: Keys::Fixed(keys),
                 region: self.region.clone(),
                 host: self.host.clone(),
             }))

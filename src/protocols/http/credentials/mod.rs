@@ -10,6 +10,7 @@ mod keys;
 mod mask;
 mod s3;
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 pub(crate) use self::chunks::SignedChunks;
@@ -17,9 +18,10 @@ use self::head::Head;
 pub use self::head::is_credential_field;
 pub use self::keys::CredentialKeys;
 pub use self::mask::Mask;
-use self::s3::Signer;
+use self::s3::{Keys, Signer};
 use super::answer::Answer;
 use crate::base::{Buf, Reason, Secret};
+use crate::clients::aws::Role;
 
 /// How the gate logs in to the backend.
 #[derive(Clone)]
@@ -79,6 +81,16 @@ impl Login {
         Ok(())
     }
 
+    pub(super) fn role(&self) -> Option<Arc<Role>> {
+        match self {
+            Login::S3(Signer {
+                keys: Keys::Role(role),
+                ..
+            }) => Some(Arc::clone(role)),
+            Login::S3(_) | Login::Fixed(..) => None,
+        }
+    }
+
     /// The mask for the body of an answer with this status, if the body could show the credentials.
     #[must_use]
     pub fn mask(&self, status: u16) -> Option<Box<Mask>> {
@@ -93,12 +105,14 @@ fn replace(outbox: &mut Buf, request: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Buf, Login, Signer};
+    use super::{Buf, Keys, Login, Signer};
 
     /// The request after a check and two tries to send it.
     fn sent(request: &str, host: Option<&str>, host_bucket: Option<&str>) -> String {
         let login = Login::S3(Signer {
-            keys: aws_credential_types::Credentials::new("id", "secret", None, None, "test"),
+            keys: Keys::Fixed(aws_credential_types::Credentials::new(
+                "id", "secret", None, None, "test",
+            )),
             region: "us-east-1".into(),
             host: host.map(str::to_owned),
         });

@@ -2,6 +2,7 @@
 //! hash that the client has sent, and the store compares the body with it.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use aws_sigv4::http_request::{
@@ -12,21 +13,41 @@ use aws_sigv4::sign::v4::SigningParams;
 
 use super::head::Head;
 use crate::base::{Reason, percent};
+use crate::clients::aws::{NoKeys, Role};
 use crate::protocols::http::answer::Answer;
 
 /// The gate's keys for one store.
 #[derive(Clone)]
 pub struct Signer {
-    pub(super) keys: aws_credential_types::Credentials,
+    pub(super) keys: Keys,
     pub(super) region: String,
     /// Replaces the client's Host field.
     pub(super) host: Option<String>,
 }
 
+#[derive(Clone)]
+pub(super) enum Keys {
+    Fixed(aws_credential_types::Credentials),
+    Role(Arc<Role>),
+}
+
+/// The reason says that nothing was sent, and the status that the client should try again.
+impl From<NoKeys> for Answer {
+    fn from(why: NoKeys) -> Answer {
+        Answer {
+            status: Some(503),
+            ..Answer::new(Reason::UpstreamUnreachable, why.to_string())
+        }
+    }
+}
+
 impl Signer {
     /// Adds the signature and its fields.
     pub(super) fn sign(&self, head: &mut Head<'_>, now: SystemTime) -> Result<(), Answer> {
-        let identity = self.keys.clone().into();
+        let identity = match &self.keys {
+            Keys::Fixed(keys) => keys.clone().into(),
+            Keys::Role(role) => role.keys(now)?.into(),
+        };
         let params = SigningParams::builder()
             .identity(&identity)
             .region(&self.region)

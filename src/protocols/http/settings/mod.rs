@@ -208,14 +208,17 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
         backend.settle_after,
         backend.response_timeout,
     );
-    let listener = keys
+    let mut listener = keys
         .listener
         .listener(reader, ALPN, &backend.shared, &backend.url, settle_after)?;
     check_safe_methods(reader, &keys);
     let read = keys.rules.as_deref().unwrap_or_default();
     let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
     if let Some(credentials) = &backend.credentials {
-        credentials.check_clients(reader, &keys.listener, &backend.places);
+        Arc::make_mut(&mut listener).role = credentials.current().role();
+        if listener.role.is_none() || keys.listener.check_borrowers(reader, &backend.places) {
+            credentials.check_clients(reader, &keys.listener, &backend.places);
+        }
         rules
             .iter_mut()
             .for_each(|rule| rule.terms.lends_credentials = true);

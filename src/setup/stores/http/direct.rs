@@ -29,13 +29,17 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
     }
     let mut answer = upload.put().await?;
     if answer.status().is_client_error() {
-        match (Login::after(&answer, probe.server), answer.status().as_u16()) {
+        match (
+            Login::after(&answer, probe.server).await?,
+            answer.status().as_u16(),
+        ) {
             (Some(login), _) => {
                 upload.login = login;
                 answer = upload.put().await?;
             }
             (None, 401 | 403) if s3_code(&answer).is_some() => {
-                return Ok(probe.lacks_credentials("AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"));
+                return Ok(probe.lacks_credentials(
+"AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (for the role of a machine, `aws configure export-credentials` prints them)"));
             }
             (None, 401) => return Ok(probe.lacks_credentials(PASSWORD)),
             (None, _) => {}

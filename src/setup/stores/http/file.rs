@@ -19,11 +19,10 @@ pub(super) struct File<'p> {
 
 impl<'p> File<'p> {
     pub fn new(place: &'p Place) -> File<'p> {
-        let kinds = place.gates[0].report().map(|report| &report.logins[..]);
         File {
             place,
             is_s3: false,
-            login: place.url().http_login(kinds.unwrap_or_default()),
+            login: Login::Anonymous,
             versions: Vec::new(),
         }
     }
@@ -70,6 +69,17 @@ impl<'p> File<'p> {
         }
     }
 
+    /// Finds the login that the gate asks for, or renews the keys of a role.
+    async fn log_in(&mut self) -> Result<(), ClientError> {
+        let kinds = self.place.gates[0].report().map(|report| &report.logins[..]);
+        match &mut self.login {
+            Login::Anonymous => self.login = self.place.url().http_login(kinds.unwrap_or_default()).await?,
+            Login::S3(keys) => keys.renew().await?,
+            Login::Password { .. } => {}
+        }
+        Ok(())
+    }
+
     async fn request(
         &mut self,
         gate: &Gate,
@@ -78,6 +88,7 @@ impl<'p> File<'p> {
         target: &str,
         body: &str,
     ) -> Result<Response<Bytes>, ClientError> {
+        self.log_in().await?;
         let port = gate.port(token)?;
         let host = &host(gate, &port);
         let head = Head {
@@ -97,7 +108,7 @@ impl<'p> File<'p> {
         if matches!(
             (&self.login, answer.status().as_u16()),
             (Login::Anonymous, 400..=403)
-        ) && let Some(login) = Login::after(&answer, &gate.url)
+        ) && let Some(login) = Login::after(&answer, &gate.url).await?
         {
             self.is_s3 = is_of_s3(&answer);
             self.login = login;

@@ -1,0 +1,232 @@
+//! The keys of a listener's role. Requests only read them, and a task of the server renews them. Making a [`Role`]
+//! asks no source, so a command that only reads the configuration has no effect.
+//!
+//! Keys expire by the wall clock, which goes on while a machine is suspended.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, SystemTime};
+
+use arc_swap::ArcSwap;
+use aws_credential_types::Credentials;
+use tokio::time::Instant;
+
+use super::process::Messages;
+use super::source::{ATTEMPT_MAX, KeysError, Source};
+
+#[derive(Debug)]
+pub(crate) struct Role {
+    pub source: Source,
+    /// The roles before and after a reload share it, so that requests under way get new keys too.
+    state: OnceLock<Arc<ArcSwap<State>>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The last keys. They may have expired.
+    held: Option<Held>,
+    /// Why the last attempt has failed.
+    failure: Option<String>,
+}
+
+#[derive(Clone)]
+struct Held {
+    keys: Credentials,
+    /// So long before their end, the keys sign nothing any more: the request still has to reach the store.
+    margin: Duration,
+}
+
+/// Why a role has no valid keys.
+#[derive(Debug, thiserror::Error)]
+#[error("the gate has no valid keys for the store: {0}")]
+pub(crate) struct NoKeys(String);
+
+/// When a role is renewed next. The first of the two clocks counts, because the wall clock can be set back.
+pub(crate) struct Due(SystemTime, Instant);
+
+impl Role {
+    pub fn new(source: Source) -> Role {
+        let state = OnceLock::new();
+        Role { source, state }
+    }
+
+    /// Takes over the keys of the role before a reload. This must be the first use of `self`.
+    pub fn continue_from(&self, before: &Role) {
+        self.state.get_or_init(|| Arc::clone(before.state()));
+    }
+
+    /// The keys for a signature.
+    pub fn keys(&self, now: SystemTime) -> Result<Credentials, NoKeys> {
+        Ok(self.state().load().valid(now, 1)?.clone())
+    }
+
+    /// Checks that a request may raise a mark. The margin is larger than that of [`Role::keys`], because the raise
+    /// takes time.
+    pub fn check(&self, now: SystemTime) -> Result<(), NoKeys> {
+        self.state().load().valid(now, 2).map(drop)
+    }
+
+    pub fn has_had_keys(&self) -> bool {
+        self.state().load().held.is_some()
+    }
+
+    pub fn has_failed(&self) -> bool {
+        self.state().load().failure.is_some()
+    }
+
+    /// Asks the source once. After a failure the earlier keys stay. Calls must not overlap.
+    pub async fn renew(&self) -> Result<(), KeysError> {
+        // An attempt that hangs should leave time for another one.
+        let limit = self.left().filter(|left| !left.is_zero());
+        let limit = limit.map_or(ATTEMPT_MAX, |left| (left / 2).clamp(ATTEMPT_MIN, ATTEMPT_MAX));
+        let fetched = self.source.fetch(limit, Messages::Dropped).await;
+        self.note(&fetched, SystemTime::now());
+        fetched.map(drop)
+    }
+
+    /// The time of the next attempt, after so many failures in a row.
+    pub fn due(&self, failures: u32) -> Due {
+        let random = getrandom::u32().unwrap_or_default();
+        let pause = pause(self.left(), failures, f64::from(random) / f64::from(u32::MAX));
+        Due(SystemTime::now() + pause, Instant::now() + pause)
+    }
+
+    /// How long the last keys still live. `None` if there are none, or they never expire.
+    pub fn left(&self) -> Option<Duration> {
+        let end = self.state().load().held.as_ref()?.keys.expiry()?;
+        Some(end.duration_since(SystemTime::now()).unwrap_or_default())
+    }
+
+    fn note(&self, fetched: &Result<Credentials, KeysError>, now: SystemTime) {
+        let held = match fetched {
+            Ok(keys) => {
+                let life = keys.expiry().and_then(|end| end.duration_since(now).ok());
+                let margin = (life.unwrap_or_default() / 16).min(MARGIN_MAX);
+                let keys = keys.clone();
+                Some(Held { keys, margin })
+            }
+            Err(_) => self.state().load().held.clone(),
+        };
+        let failure = fetched.as_ref().err().map(ToString::to_string);
+        self.state().store(Arc::new(State { held, failure }));
+    }
+
+    fn state(&self) -> &Arc<ArcSwap<State>> {
+        self.state.get_or_init(Arc::default)
+    }
+}
+
+impl State {
+    fn valid(&self, now: SystemTime, margins: u32) -> Result<&Credentials, NoKeys> {
+        let lasts = |held: &&Held| {
+            held.keys
+                .expiry()
+                .is_none_or(|end| now + held.margin * margins < end)
+        };
+        let why = || {
+            NoKeys(
+                self.failure
+                    .as_deref()
+                    .unwrap_or("it is waiting for new ones")
+                    .to_owned(),
+            )
+        };
+        self.held
+            .as_ref()
+            .filter(lasts)
+            .map(|held| &held.keys)
+            .ok_or_else(why)
+    }
+}
+
+/// Never shows the keys.
+impl std::fmt::Debug for State {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.failure.fmt(f)
+    }
+}
+
+impl Due {
+    /// Looks at the wall clock once a second, because timers stand still while a machine is suspended.
+    pub async fn reached(&self) {
+        while SystemTime::now() < self.0 && Instant::now() < self.1 {
+            tokio::time::sleep_until(self.1.min(Instant::now() + Duration::from_secs(1))).await;
+        }
+    }
+}
+
+/// Keys are renewed before half of their life is over. `jitter`, from 0 to 1, keeps several gates apart.
+fn pause(left: Option<Duration>, failures: u32, jitter: f64) -> Duration {
+    let longest = match failures {
+        0 => left.map_or(PAUSE_MAX, |left| (left / 2).min(PAUSE_MAX)),
+        _ => {
+            let backoff = PAUSE_MIN
+                .saturating_mul(2u32.saturating_pow(failures))
+                .min(BACKOFF_MAX);
+            let left = left.filter(|left| !left.is_zero());
+            left.map_or(backoff, |left| backoff.min(left / 4))
+        }
+    };
+    longest.max(PAUSE_MIN).mul_f64(1.0 - jitter / 4.0)
+}
+
+const ATTEMPT_MIN: Duration = Duration::from_secs(5);
+const MARGIN_MAX: Duration = Duration::from_secs(5);
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+/// Also keys without an end are fetched again, because somebody may have replaced them at the source.
+const PAUSE_MAX: Duration = Duration::from_mins(30);
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use super::{Credentials, Due, Instant, KeysError, Role, Source, pause};
+
+    #[test]
+    fn old_keys_serve_until_shortly_before_their_end_by_the_wall_clock() {
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        let (before, role) = (
+            Role::new(Source::Process(vec![])),
+            Role::new(Source::Process(vec![])),
+        );
+        role.continue_from(&before);
+        assert!(role.check(at(0)).is_err());
+        role.note(&Ok(Credentials::new("a", "s", None, Some(at(3600)), "")), at(0));
+        role.note(&Err(KeysError::NoRole), at(1800));
+        let serves = |seconds| {
+            (
+                before.check(at(seconds)).is_ok(),
+                before.keys(at(seconds)).is_ok(),
+            )
+        };
+        assert_eq!(
+            [3589, 3590, 3595].map(serves),
+            [(true, true), (false, true), (false, false)]
+        );
+        assert!(role.keys(at(3600)).unwrap_err().to_string().contains("no role"));
+    }
+
+    #[test]
+    fn attempts_back_off_and_come_closer_near_the_end() {
+        let ms = |left: Option<u64>, failures, jitter| {
+            pause(left.map(Duration::from_secs), failures, jitter).as_millis()
+        };
+        assert_eq!(
+            [ms(Some(4), 0, 0.0), ms(Some(4), 0, 1.0), ms(None, 0, 0.0)],
+            [2000, 1500, 1_800_000]
+        );
+        assert_eq!(
+            [1, 2, 3, u32::MAX].map(|failures| ms(Some(0), failures, 0.0)),
+            [500, 1000, 2000, 10_000]
+        );
+        assert_eq!([ms(Some(8), 9, 0.0), ms(Some(0), 0, 0.0)], [2000, 250]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn renewal_is_due_as_soon_as_one_clock_says_so() {
+        let (hour, began) = (Duration::from_hours(1), Instant::now());
+        Due(SystemTime::now(), began + hour).reached().await;
+        Due(SystemTime::now() + hour, began).reached().await;
+        assert!(began.elapsed().is_zero());
+    }
+}

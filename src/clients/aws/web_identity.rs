@@ -1,0 +1,225 @@
+//! Exchanges a token for the keys of a role, by `AssumeRoleWithWebIdentity` of STS. The token goes only to the
+//! given address: no proxy is used, and no redirect is followed.
+
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use aws_credential_types::Credentials;
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::{Request, Response, Uri};
+use quick_xml::escape::unescape;
+
+use super::source::{Answer, Cause};
+use crate::base::Secret;
+use crate::base::percent::encoded;
+use crate::clients::in_time;
+use crate::clients::xml::xml_element;
+use crate::net::{ClientFiles, ClientTls, Stream, Unfit, ask, dial, task};
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct WebIdentity {
+    pub role_arn: String,
+    pub token_file: PathBuf,
+    pub sts_url: StsUrl,
+    /// The authorities for STS; those of the system if left out.
+    pub ca_file: Option<PathBuf>,
+    /// `fencegate` if left out.
+    pub session_name: Option<String>,
+    /// STS chooses it if left out.
+    pub duration: Option<Duration>,
+}
+
+/// An `http` or `https` URL with a host, and without a login and a query.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct StsUrl(Uri);
+
+impl WebIdentity {
+    /// Reads both files anew, because the platform replaces them.
+    pub(super) async fn fetch(&self) -> Result<Credentials, Cause> {
+        let own = self.clone();
+        let files = task::spawn_blocking(move || (own.token(), own.tls())).await;
+        let (token, tls) = files.map_err(|error| Cause::Unreachable(error.into()))?;
+        let (token, tls) = (token?, tls.map_err(|unfit| Cause::Authorities(unfit.what))?);
+        let answer = in_time(self.ask(&token, tls)).await;
+        read(&answer.map_err(Cause::Unreachable)?, token.reveal())
+    }
+
+    pub fn token(&self) -> Result<Secret, Cause> {
+        read_token(&self.token_file).map_err(|error| Cause::TokenFile {
+            path: self.token_file.clone(),
+            error,
+        })
+    }
+
+    /// `None` for `http`.
+    pub fn tls(&self) -> Result<Option<ClientTls>, Unfit> {
+        let files = ClientFiles {
+            ca: self.ca_file.clone(),
+            pair: None,
+            alpn: None,
+        };
+        let load = || ClientTls::load(files, self.sts_url.host());
+        self.sts_url.has_tls().then(load).transpose()
+    }
+
+    async fn ask(&self, token: &Secret, tls: Option<ClientTls>) -> io::Result<Response<Bytes>> {
+        let StsUrl(url) = &self.sts_url;
+        let request = Request::post(url.path())
+            .header("host", url.authority().map_or("", |host| host.as_str()))
+            .header("content-type", "application/x-www-form-urlencoded")
+            .body(Full::from(self.form(token)))
+            .map_err(io::Error::other)?;
+        let port = url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
+        let socket = dial((self.sts_url.host(), port)).await?;
+        let stream = match tls {
+            Some(tls) => tls.connect(socket).await?,
+            None => Stream::tcp(socket),
+        };
+        ask(stream, request, BYTES_MAX).await
+    }
+
+    fn form(&self, token: &Secret) -> String {
+        let seconds = self
+            .duration
+            .map(|duration| format!("&DurationSeconds={}", duration.as_secs()));
+        format!(
+            "Action=AssumeRoleWithWebIdentity&Version=2011-06-15&RoleArn={}&RoleSessionName={}&WebIdentityToken={}{}",
+            encoded(&self.role_arn),
+            encoded(self.session_name.as_deref().unwrap_or("fencegate")),
+            encoded(token.reveal()),
+            seconds.unwrap_or_default()
+        )
+    }
+}
+
+impl StsUrl {
+    /// The error doesn't repeat the text, because that may have a password.
+    pub fn parse(text: &str) -> Result<StsUrl, &'static str> {
+        let is_sound = |url: &Uri| {
+            let (host, whole) = (url.host().unwrap_or_default(), url.authority());
+            let has_sound_port = url.port_u16().is_some() || whole.is_some_and(|whole| whole == host);
+            matches!(url.scheme_str(), Some("http" | "https")) && !host.is_empty() && has_sound_port
+        };
+        let url = text.parse().ok().filter(|_| !text.contains(['@', '?', '#']));
+        url.filter(is_sound).map(StsUrl).ok_or(
+            "it must be a URL without a login and a query, such as https://sts.eu-west-1.amazonaws.com",
+        )
+    }
+
+    pub fn has_tls(&self) -> bool {
+        self.0.scheme_str() == Some("https")
+    }
+
+    fn host(&self) -> &str {
+        self.0.host().unwrap_or_default().trim_matches(['[', ']'])
+    }
+}
+
+impl fmt::Display for StsUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let url = self.0.to_string();
+        f.write_str(
+            url.strip_suffix('/')
+                .filter(|_| self.0.path() == "/")
+                .unwrap_or(&url),
+        )
+    }
+}
+
+fn read_token(path: &Path) -> io::Result<Secret> {
+    // A named pipe would keep the thread for ever.
+    let file = File::options()
+        .read(true)
+        .custom_flags(libc::O_NONBLOCK)
+        .open(path)?;
+    let mut bytes = Vec::new();
+    file.take(BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    let token = Secret::of_file(&bytes).filter(|_| bytes.len() <= BYTES_MAX);
+    token.ok_or_else(|| {
+        io::Error::other("it must hold one line of visible ASCII characters, of at most 64 KiB")
+    })
+}
+
+fn read(answer: &Response<Bytes>, token: &str) -> Result<Credentials, Cause> {
+    let text = |name| unescape(xml_element(answer, name)?.trim()).ok();
+    if answer.status() != 200 {
+        let said = ["Code", "Message"].into_iter().filter_map(text);
+        let said = said.map(|part| format!(": {}", without_token(&part, token)));
+        return Err(Cause::Refused(format!(
+            "{}{}",
+            answer.status(),
+            said.collect::<String>()
+        )));
+    }
+    let [access_key, secret_key, session_token, expiration] =
+        ["AccessKeyId", "SecretAccessKey", "SessionToken", "Expiration"].map(text);
+    let answer = Answer {
+        access_key: access_key.as_deref(),
+        secret_key: secret_key.as_deref(),
+        session_token: session_token.as_deref(),
+        // The keys of STS always expire.
+        expiration: Some(expiration.as_deref().unwrap_or_default()),
+    };
+    answer.credentials()
+}
+
+/// A server's text as one short line. It may repeat the token, also encoded or in part.
+fn without_token(text: &str, token: &str) -> String {
+    let text = text.replace(token, HIDDEN).replace(&encoded(token), HIDDEN);
+    let printable = text.chars().map(|c| if c.is_ascii_graphic() { c } else { ' ' });
+    let mut line: String = printable.take(SHOWN_MAX).collect();
+    let is_piece = |at: &usize| token.contains(&line[*at..][..PIECE]);
+    let pieces: Vec<_> = (0..line.len().saturating_sub(PIECE - 1))
+        .filter(is_piece)
+        .collect();
+    for at in pieces {
+        line.replace_range(at..at + PIECE, &"*".repeat(PIECE));
+    }
+    line
+}
+
+/// For the token and for the answer. AWS takes tokens of up to 20,000 characters.
+const BYTES_MAX: usize = 64 << 10;
+const SHOWN_MAX: usize = 200;
+/// So many characters in a row that the token has too are hidden.
+const PIECE: usize = 8;
+const HIDDEN: &str = "(the token)";
+
+#[cfg(test)]
+mod tests {
+    use hyper::Response;
+
+    use super::{StsUrl, read};
+
+    #[test]
+    fn a_refusal_is_shown_without_the_token() {
+        let body = "<Error><Code>Invalid</Code><Message>&quot;head.0123456789.tail+&quot;\nor x012345678</Message></Error>";
+        let answer = Response::builder().status(400).body(body.into()).unwrap();
+        assert_eq!(
+            read(&answer, "head.0123456789.tail+").unwrap_err().to_string(),
+            "STS answers 400 Bad Request: Invalid: \"(the token)\" or x*********"
+        );
+    }
+
+    #[test]
+    fn the_address_of_sts_has_no_login_and_no_query() {
+        for right in ["https://sts.test", "http://[::1]:9000", "http://store/sts/"] {
+            assert_eq!(StsUrl::parse(right).unwrap().to_string(), right);
+        }
+        for wrong in [
+            "sts.test",
+            "ftp://a",
+            "http://u:p@a",
+            "http://a/?b",
+            "http://a:99999",
+            "http://:1",
+        ] {
+            assert!(StsUrl::parse(wrong).is_err(), "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! Reads single values in the small XML answers of S3 and STS.
+
+use bytes::Bytes;
+use hyper::Response;
+
+/// The text of the first element with this name, as it is written.
+pub(super) fn xml_element<'a>(answer: &'a Response<Bytes>, name: &str) -> Option<&'a str> {
+    let body = std::str::from_utf8(answer.body()).ok()?;
+    let (_, rest) = body.split_once(&format!("<{name}>"))?;
+    Some(rest.split_once(&format!("</{name}>"))?.0)
+}

@@ -1,0 +1,142 @@
+//! Renews the keys of each listener's role, with one task for each. A reload keeps the task and the keys of a listener
+//! whose source is the same.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+use tokio::time::{sleep, timeout};
+
+use crate::clients::aws::Role;
+use crate::gate::Config;
+use crate::net::task;
+use crate::observe::Metrics;
+use crate::server::admin::NotReloaded;
+
+/// The tasks end when this is dropped, and a command that runs is killed.
+#[derive(Default)]
+pub(super) struct Roles(Vec<Renewal>);
+
+struct Renewal {
+    listener: Arc<str>,
+    role: Arc<Role>,
+    hurry: Arc<Notify>,
+    task: JoinHandle<()>,
+}
+
+/// How long the start waits for the first keys. After that, the other listeners serve, and the gate is not ready.
+const START_MAX: Duration = Duration::from_secs(5);
+
+impl Roles {
+    /// Returns when each source has answered or failed.
+    pub(super) async fn start(config: &Config, metrics: &Metrics) -> Roles {
+        let mut roles = Roles::default();
+        roles.replace(config, metrics);
+        let is_awaited = |one: &Renewal| !one.role.has_had_keys() && !one.role.has_failed();
+        let _late = timeout(START_MAX, async {
+            while roles.0.iter().any(is_awaited) {
+                sleep(Duration::from_millis(10)).await;
+            }
+        })
+        .await;
+        roles
+    }
+
+    /// Gives the roles of a new configuration their keys, before any request uses them. The running roles don't change.
+    pub(super) async fn prepare(&self, config: &Config) -> Result<(), NotReloaded> {
+        let prepare = async |(listener, role): (&Arc<str>, &Arc<Role>)| {
+            if let Some(running) = self.0.iter().find(|running| running.is_for(listener, role)) {
+                role.continue_from(&running.role);
+                return Ok(());
+            }
+            let renewed = role.renew().await;
+            renewed.map_err(|error| NotReloaded(format!("listener {listener}: {error}")))
+        };
+        try_join_all(roles_of(config).map(prepare)).await.map(drop)
+    }
+
+    /// A source that stays is asked at once, so that an operator can replace keys that the store has revoked.
+    pub(super) fn replace(&mut self, config: &Config, metrics: &Metrics) {
+        self.0
+            .retain(|running| roles_of(config).any(|(listener, role)| running.is_for(listener, role)));
+        for (listener, role) in roles_of(config) {
+            match self.0.iter().find(|running| running.is_for(listener, role)) {
+                Some(running) => running.hurry.notify_one(),
+                None => self.0.push(Renewal::start(listener, role, metrics)),
+            }
+        }
+    }
+}
+
+impl Renewal {
+    fn start(listener: &Arc<str>, role: &Arc<Role>, metrics: &Metrics) -> Renewal {
+        let (listener, role, hurry) = (Arc::clone(listener), Arc::clone(role), Arc::default());
+        let successful = metrics.tls.credentials_in_use(&listener);
+        successful.set(role.has_had_keys().into());
+        let renewing = keep_renewing(
+            Arc::clone(&listener),
+            Arc::clone(&role),
+            Arc::clone(&hurry),
+            successful,
+        );
+        Renewal {
+            task: task::spawn(renewing),
+            listener,
+            role,
+            hurry,
+        }
+    }
+
+    fn is_for(&self, listener: &str, role: &Role) -> bool {
+        *self.listener == *listener && self.role.source == role.source
+    }
+}
+
+impl Drop for Renewal {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+async fn keep_renewing(listener: Arc<str>, role: Arc<Role>, hurry: Arc<Notify>, successful: Gauge) {
+    let (listener, mut failures) = (&*listener, 0u32);
+    loop {
+        if role.has_had_keys() || failures > 0 {
+            let due = role.due(failures);
+            // Neither branch loses anything: both only end the pause.
+            tokio::select! {
+                () = due.reached() => {}
+                () = hurry.notified() => {}
+            }
+        }
+        let renewed = role.renew().await;
+        successful.set(renewed.is_ok().into());
+        failures = if renewed.is_ok() {
+            0
+        } else {
+            failures.saturating_add(1)
+        };
+        let seconds_left = role.left().map(|left| left.as_secs());
+        match renewed {
+            Ok(()) => tracing::info!(
+                listener,
+                seconds_left,
+                "the gate has fetched the keys of its role"
+            ),
+            Err(problem) if role.check(std::time::SystemTime::now()).is_ok() => {
+                tracing::warn!(listener, seconds_left, %problem, "the keys of the role can't be renewed: the earlier ones stay in use, and the gate tries again");
+            }
+            Err(problem) => {
+                tracing::error!(listener, %problem, "the role has no valid keys: the gate refuses requests, and tries again");
+            }
+        }
+    }
+}
+
+fn roles_of(config: &Config) -> impl Iterator<Item = (&Arc<str>, &Arc<Role>)> {
+    let listeners = config.listeners.iter().map(|one| &one.listener);
+    listeners.filter_map(|listener| Some((&listener.name, listener.role.as_ref()?)))
+}
