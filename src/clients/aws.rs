@@ -1,6 +1,7 @@
 //! Keys for S3, and our own requests' signatures. `job.rs` finds the job's keys where the AWS tools do. `role.rs` holds
 //! those of a gate. Both get the keys of a role from `source.rs`.
 
+mod answer;
 mod job;
 mod process;
 mod profile;
@@ -32,7 +33,7 @@ pub(crate) struct Keys {
     credentials: Credentials,
     pub region: String,
     /// `None` for keys from variables or files.
-    pub source: Option<Source>,
+    pub source: Option<Box<Source>>,
 }
 
 impl Keys {
@@ -68,7 +69,7 @@ impl Keys {
     /// Replaces the keys of a role if half of their life is over.
     pub async fn renew(&mut self) -> Result<(), KeysError> {
         if let Some(source) = &self.source {
-            self.credentials = job::keys_of(source.clone()).await?;
+            self.credentials = job::keys_of(Source::clone(source)).await?;
         }
         Ok(())
     }
@@ -78,7 +79,7 @@ impl Keys {
         Keys {
             credentials,
             region,
-            source,
+            source: source.map(Box::new),
         }
     }
 

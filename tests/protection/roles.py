@@ -84,8 +84,8 @@ def gate_with_roles():
     (DATA / "job1/enough").touch()
     assert writer.wait(PATIENCE) == 0, sh(GATE, "cat log; false")
     assert sh(GATE, "mc cat store/lake/job/rows") == "rows"
-    shown = sh(GATE, "curl -f http://127.0.0.1:9901/v1/config; cat log")
-    assert "moody" not in shown and "hidden-argument" not in shown and "eyJ" not in shown, shown
+    shown = sh(GATE, "curl -f http://127.0.0.1:9901/api/v1/config; cat log")
+    assert '"(redacted)"' in shown and "hidden-argument" not in shown and "eyJ" not in shown, shown
     gate.terminate()
     assert gate.wait(PATIENCE) == 0
     until(GATE, "! grep -s '^State:.S' $(sed 's|.*|/proc/&/status|' hung) | grep .")

@@ -6,7 +6,7 @@ use aws_credential_types::Credentials;
 use serde_json::Value;
 use tokio::process::Command;
 
-use super::source::{Answer, Cause};
+use super::answer::{Answer, Cause};
 use crate::net::command::output_of;
 
 /// What becomes of the command's standard error.

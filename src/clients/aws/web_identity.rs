@@ -13,11 +13,11 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Request, Response, Uri};
 use quick_xml::escape::unescape;
+use tokio::time::timeout;
 
-use super::source::{Answer, Cause};
+use super::answer::{Answer, Cause};
 use crate::base::Secret;
 use crate::base::percent::encoded;
-use crate::clients::in_time;
 use crate::clients::xml::xml_element;
 use crate::net::{ClientFiles, ClientTls, Stream, Unfit, ask, dial, task};
 
@@ -45,7 +45,8 @@ impl WebIdentity {
         let files = task::spawn_blocking(move || (own.token(), own.tls())).await;
         let (token, tls) = files.map_err(|error| Cause::Unreachable(error.into()))?;
         let (token, tls) = (token?, tls.map_err(|unfit| Cause::Authorities(unfit.what))?);
-        let answer = in_time(self.ask(&token, tls)).await;
+        let answer = timeout(ANSWER_MAX, self.ask(&token, tls)).await;
+        let answer = answer.map_err(|_late| Cause::Late(ANSWER_MAX))?;
         read(&answer.map_err(Cause::Unreachable)?, token.reveal())
     }
 
@@ -183,6 +184,7 @@ fn without_token(text: &str, token: &str) -> String {
     line
 }
 
+const ANSWER_MAX: Duration = Duration::from_secs(10);
 /// For the token and for the answer. AWS takes tokens of up to 20,000 characters.
 const BYTES_MAX: usize = 64 << 10;
 const SHOWN_MAX: usize = 200;
