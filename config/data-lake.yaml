@@ -1,6 +1,8 @@
 # One bucket with many tables, and one lock for each table. docs/data-lake.md explains it.
 #
-#   fencegate hold --lock etcd://127.0.0.1:2379/tables/report --via AWS_ENDPOINT_URL=http://127.0.0.1:8080 -- ./report.sh
+#   fencegate hold --lock etcd://127.0.0.1:2379/tables/report --via AWS_ENDPOINT_URL_S3=http://127.0.0.1:8080 -- ./report.sh
+#
+# DuckDB, mc, restic and some set-ups of other tools ignore this variable. That page has their settings.
 version: 1
 store: { kind: file, path: ./fencegate-data }
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 import jobs
 import s3
 import servers
+from programs import find
 
 
 @dataclass
@@ -40,6 +41,15 @@ class Lake:
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
         self.neighbour = servers.start(stack, command, env=self.environment(folder), **pipes)
         assert (answer := self.ask_neighbour("raw")) == "ok", answer
+
+    def check_general_variable(self):
+        """`--via` also works with the variable that names the address of all services of AWS."""
+        hold = [word.replace("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL") for word in self.holding(["general"], "--strict")]
+        variables = self.environment(self.folder)
+        del variables["AWS_ENDPOINT_URL_S3"]
+        ending = jobs.run([*hold, find("aws"), "s3", "cp", "fence.yaml", "s3://lake/general/"], self.folder, variables)
+        assert ending.code == 0 and self.bucket.objects("general/"), f"--via AWS_ENDPOINT_URL has failed: {ending}"
+        self.bucket.send("DELETE", "general/fence.yaml")
 
     def run(self, tool):
         """Yields the name and the outcome of each step."""
@@ -126,7 +136,7 @@ class Lake:
         return self.hold(*locks, *more) if self.gate else []
 
     def hold(self, *options):
-        way = f"--catch={self.store.removeprefix('http://')}" if self.way == "caught" else "--via=AWS_ENDPOINT_URL"
+        way = f"--catch={self.store.removeprefix('http://')}" if self.way == "caught" else "--via=AWS_ENDPOINT_URL_S3"
         direct = ["--direct=none"] if self.way == "caught" else []
         # With the default ttl, a busy machine could cost a job its lock.
         return [self.options.program, "hold", *options, *direct, "--ttl", "60s", f"{way}={self.gate}", "--"]

@@ -8,7 +8,7 @@ import sys
 
 import s3
 
-bucket = s3.Bucket(os.environ["AWS_ENDPOINT_URL"], (os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]))
+bucket = s3.Bucket(os.environ["AWS_ENDPOINT_URL_S3"], (os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]))
 for number, table in enumerate(sys.stdin):
     try:
         bucket.send("PUT", "raw/heartbeat", str(number).encode())

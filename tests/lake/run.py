@@ -8,6 +8,8 @@ Each step of a tool is one job, and runs in five ways:
   checked  the same, and the gate checks the job's own keys
   caught   the same, but the job keeps the store's address, under `--catch`
 
+A job finds the address in AWS_ENDPOINT_URL_S3, while AWS_ENDPOINT_URL leads to a closed port.
+
 The step's result and the bucket's content must be the same in all ways. Meanwhile the holder of the table `raw` goes on
 writing. Before each write through the gate, a job with a stale token and the holder of another table try the same step.
 Both must fail within 10 s, and change nothing. With --short, they try it only in the way `fenced`, and have 60 s.
@@ -46,6 +48,8 @@ def main():
         for way in options.ways:
             with ExitStack() as stack:
                 lake = Lake(stack, folder / way, way, options)
+                if way == "fenced":
+                    lake.check_general_variable()
                 outcomes[way] = {tool.name: run(lake, tool, outcomes.get("direct")) for tool in tools}
     report.print_table(tools, options.ways, outcomes)
     steps = [outcome for way in outcomes.values() for tool in way.values() for outcome in tool]

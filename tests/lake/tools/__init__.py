@@ -18,7 +18,7 @@ from pathlib import Path
 from programs import find
 
 # The store, or the local port of `hold`.
-ENDPOINT = os.environ["AWS_ENDPOINT_URL"]
+ENDPOINT = os.environ["AWS_ENDPOINT_URL_S3"]
 ACCESS_KEY, SECRET_KEY = os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]
 GATE_HAS_KEYS = "LAKE_GATE_HAS_KEYS" in os.environ
 # No name server knows this name. So a step with the bucket in the host name uses ENDPOINT as its HTTP proxy.

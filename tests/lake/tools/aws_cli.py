@@ -1,4 +1,4 @@
-"""aws-cli 2 reads AWS_ENDPOINT_URL by itself."""
+"""aws-cli 2 reads AWS_ENDPOINT_URL_S3 by itself."""
 
 import json
 from pathlib import Path
@@ -84,7 +84,7 @@ def read_presigned():
 @writes
 def write_by_host_name():
     Path("virtual").write_text("[default]\ns3 =\n  addressing_style = virtual\n")
-    s3("cp", "rows.csv", f"{TABLE}/by-host", AWS_CONFIG_FILE="virtual", AWS_ENDPOINT_URL=NAMED_ENDPOINT, **PROXY)
+    s3("cp", "rows.csv", f"{TABLE}/by-host", AWS_CONFIG_FILE="virtual", AWS_ENDPOINT_URL_S3=NAMED_ENDPOINT, **PROXY)
 
 
 @writes

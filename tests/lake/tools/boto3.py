@@ -1,4 +1,4 @@
-"""boto3. Versions before 1.28 don't read AWS_ENDPOINT_URL, so the client gets the address as an argument."""
+"""boto3. Versions before 1.28 don't read AWS_ENDPOINT_URL_S3, so they get the address as an argument."""
 
 from pathlib import Path
 
@@ -18,9 +18,10 @@ from tools import (
 )
 
 ROWS = Path("rows.csv").read_bytes()
+OWN_SETTING = ENDPOINT if int(boto3.__version__.split(".")[1]) < 28 else None
 
 
-def client(endpoint=ENDPOINT, **options):
+def client(endpoint=OWN_SETTING, **options):
     return boto3.client("s3", endpoint_url=endpoint, config=Config(**options))
 
 
@@ -178,5 +179,5 @@ def bulk_delete_a_thousand_keys():
 
 @writes
 def delete_the_table():
-    bucket = boto3.resource("s3", endpoint_url=ENDPOINT).Bucket("lake")
+    bucket = boto3.resource("s3", endpoint_url=OWN_SETTING).Bucket("lake")
     return [answer.get("Errors") for answer in bucket.objects.filter(Prefix="boto3/").delete()]

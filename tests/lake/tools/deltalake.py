@@ -1,5 +1,6 @@
-"""Delta Lake for Python. It reads AWS_ENDPOINT_URL by itself, and commits with a conditional write."""
+"""Delta Lake for Python. It reads AWS_ENDPOINT_URL_S3 by itself, and commits with a conditional write."""
 
+import os
 from pathlib import Path
 
 import deltalake
@@ -69,7 +70,9 @@ def merge_from_another_table():
 
 @writes
 def append_by_host_name():
-    named = {"endpoint": "http://lake.s3.test", "virtual_hosted_style_request": "true", "proxy_url": ENDPOINT}
+    # The variable wins over the option `endpoint`.
+    os.environ["AWS_ENDPOINT_URL_S3"] = "http://lake.s3.test"
+    named = {"virtual_hosted_style_request": "true", "proxy_url": ENDPOINT}
     write_deltalake(TABLE, ROWS, mode="append", storage_options=OPTIONS | named)
 
 

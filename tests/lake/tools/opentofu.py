@@ -1,4 +1,4 @@
-"""OpenTofu with its state in S3, and a lock file beside it. It reads AWS_ENDPOINT_URL by itself, and needs no provider."""
+"""OpenTofu with its state in S3, and a lock file beside it. It reads AWS_ENDPOINT_URL_S3 by itself, and needs no provider."""
 
 import json
 from pathlib import Path
@@ -81,7 +81,7 @@ def apply_with_the_state_of_another_table():
 
 @writes
 def apply_by_host_name():
-    tofu("apply", "-auto-approve", "-var", "size=2", AWS_ENDPOINT_URL=NAMED_ENDPOINT, **PROXY)
+    tofu("apply", "-auto-approve", "-var", "size=2", AWS_ENDPOINT_URL_S3=NAMED_ENDPOINT, **PROXY)
     return outputs()
 
 

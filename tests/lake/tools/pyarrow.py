@@ -7,7 +7,8 @@ from tools import ENDPOINT, NAMED_ENDPOINT, assert_same, reads, writes
 
 TABLE = "lake/pyarrow"
 ROWS = csv.read_csv("rows.csv")
-files = fs.S3FileSystem(endpoint_override=ENDPOINT)
+# Only a file system from a URL reads AWS_ENDPOINT_URL_S3.
+files, _ = fs.FileSystem.from_uri("s3://lake?region=us-east-1")
 
 
 def write_dataset(rows, **options):

@@ -1,4 +1,6 @@
-"""rclone. Before it writes a file, it tries to create the bucket."""
+"""rclone reads AWS_ENDPOINT_URL_S3 only with `env_auth`. Before it writes a file, it tries to create the bucket."""
+
+from programs import INSTALLED
 
 from tools import (
     ENDPOINT,
@@ -15,7 +17,10 @@ from tools import (
 )
 
 TABLE = "store:lake/rclone"
-REMOTE = {"TYPE": "s3", "PROVIDER": "Minio", "ENV_AUTH": "true", "ENDPOINT": ENDPOINT}
+REMOTE = {"TYPE": "s3", "PROVIDER": "Minio", "ENV_AUTH": "true"}
+# Debian's older rclone doesn't read the variable.
+if not (INSTALLED / "rclone").exists():
+    REMOTE["ENDPOINT"] = ENDPOINT
 
 
 def rclone(*words, stdin="", proxy=None, **options):

@@ -1,4 +1,4 @@
-"""s3fs, the file system of fsspec, pandas and Dask. It reads AWS_ENDPOINT_URL by itself."""
+"""s3fs, the file system of fsspec, pandas and Dask. It reads AWS_ENDPOINT_URL_S3 by itself."""
 
 import os
 import traceback
