@@ -7,6 +7,7 @@ mod guard;
 mod guides;
 mod init;
 mod roles;
+mod moving_names;
 mod strict;
 mod verify_http;
 mod verify_lock;

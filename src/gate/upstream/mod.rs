@@ -9,8 +9,9 @@
 //! kernel: see [`Stream::keep_to_window`].
 //!
 //! A backend can be several servers. `guide.rs` finds their primary, and `route.rs` resets the connections to an
-//! old one.
+//! old one. `address.rs` finds a session's server again after its name has moved.
 
+mod address;
 mod asking;
 mod connect;
 pub(crate) mod demand;
@@ -27,18 +28,18 @@ use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
+pub(crate) use self::address::{Lookout, Visit};
 pub(crate) use self::asking::{Member, PollError, PollTimes, Polled, keep_asking};
 pub use self::connect::connect;
 pub(crate) use self::guide::{Finding, Following, Guide, Search};
 pub use self::pool::{NoConn, Pool, Slot, Slots, Use, limit_connections};
 pub use self::probe::{Amiss, probe};
 use self::route::Registration;
-pub(crate) use self::route::Route;
+pub(crate) use self::route::{Route, Whereabouts};
 pub(crate) use self::writable::{Role, Timeline, search_writable};
 // The name that the first release had for it.
 use self::silence::SilenceWatch;
 use crate::base::Buf;
-use crate::config::{Target, Upstream, Url};
 use crate::marks::keeper::{Cut, Flight};
 use crate::net::{ClientTls, SplicePipe, Stream, TcpInfo};
 pub use QueuedRequest as Ride;
@@ -351,13 +352,6 @@ impl Conn {
         &self.stream
     }
 
-    /// The server that it leads to, if its backend can be several.
-    pub(crate) fn server(&self) -> Option<&Url> {
-        self.registration
-            .as_ref()
-            .map(|registration| &registration.server)
-    }
-
     /// Makes it ready for another request of the client that it belongs to. False where it can't be used any
     /// more.
     pub fn again(&mut self) -> bool {
@@ -411,7 +405,7 @@ impl Conn {
         let host = self
             .registration
             .as_ref()
-            .and_then(|registration| registration.server.host());
+            .and_then(|registration| registration.to.server.host());
         self.stream = tls
             .for_host(host.unwrap_or_default())
             .upgrade(self.stream)
@@ -421,22 +415,6 @@ impl Conn {
             .try_for_each(|registration| registration.attach(&self.stream))?;
         self.silence = SilenceWatch::start(&self.stream, self.patience)?;
         Ok(self)
-    }
-
-    /// `upstream` with the address that this connection has. Its name may lead to other servers too.
-    #[must_use]
-    pub fn same_server(&self, upstream: &Upstream) -> Upstream {
-        let mut server = upstream.at(self
-            .registration
-            .as_ref()
-            .map_or(&upstream.url, |registration| &registration.server));
-        if let Some(address) = self.stream.peer_address() {
-            server.url.target = Target::Tcp {
-                host: address.ip().to_string(),
-                port: address.port(),
-            };
-        }
-        server
     }
 
     /// Whether it is one of the connections that are reserved for fenced writes.

@@ -13,13 +13,14 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::address::{at_address, name_in};
 use super::connect::{connect, is_fixed};
 use super::demand::Demand;
-use super::route::{Registration, Route};
+use super::route::{Registration, Route, Whereabouts};
 use super::silence::SilenceWatch;
 use super::{AGE_MAX, Conn};
 use crate::base::Buf;
-use crate::config::{Listener, Target, Upstream};
+use crate::config::{Listener, Upstream};
 use crate::marks::keeper::Flight;
 use crate::net::Stream;
 use crate::observe::Pace;
@@ -255,6 +256,7 @@ pub struct Pool {
     listener: Arc<str>,
     upstream: Upstream,
     route: Option<Arc<Route>>,
+    only_to: Option<Whereabouts>,
     slots: Arc<Slots>,
     idle: Arc<Idle>,
 }
@@ -285,6 +287,7 @@ impl Pool {
             listener: Arc::clone(&listener.name),
             upstream: listener.upstream.clone(),
             route: None,
+            only_to: None,
             slots,
             idle,
         }
@@ -296,14 +299,18 @@ impl Pool {
         Pool { route, ..self }
     }
 
+    /// Its connections go where another connection of its route has gone, wherever the name leads now.
+    pub(crate) fn only_to(self, only_to: Option<Whereabouts>) -> Pool {
+        Pool { only_to, ..self }
+    }
+
     /// For connections to this address, which count towards the same limit.
     pub(crate) fn at(&self, address: SocketAddr) -> Pool {
-        let (mut upstream, host, port) = (self.upstream.clone(), address.ip().to_string(), address.port());
-        upstream.url.target = Target::Tcp { host, port };
         Pool {
             listener: Arc::clone(&self.listener),
-            upstream,
+            upstream: at_address(&self.upstream, address),
             route: None,
+            only_to: None,
             slots: Arc::clone(&self.slots),
             idle: Arc::default(),
         }
@@ -374,9 +381,21 @@ impl Pool {
     /// Waits up to `connect_timeout` for a primary, so that a short failover refuses no new client.
     async fn connect_along(&self, route: &Arc<Route>) -> io::Result<(Stream, Option<Box<Registration>>)> {
         let registration = tokio::time::timeout(self.upstream.connect_timeout, route.registration()).await;
-        let registration =
+        let mut registration =
             registration.map_err(|_| io::Error::other("no server is known to be the primary"))?;
-        let stream = connect(&self.upstream.at(&registration.server)).await?;
+        let mut server = self.upstream.at(&registration.to.server);
+        if let Some(only_to) = &self.only_to {
+            if only_to.server != server.url {
+                return Err(io::Error::other("the server is no longer the primary"));
+            }
+            if let Some(address) = only_to.address {
+                server = at_address(&server, address);
+            }
+        }
+        let stream = connect(&server).await?;
+        if name_in(&registration.to.server).is_some() {
+            registration.to.address = Some(stream.peer_address().ok_or(io::ErrorKind::ConnectionReset)?);
+        }
         Ok((stream, Some(Box::new(registration))))
     }
 

@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -37,13 +38,23 @@ struct State {
     next: u64,
     /// The listener's routes before a reload changed its URL. Their sessions must not stay on an old primary.
     earlier: Vec<Weak<Route>>,
+    /// Where names have led, and when a connection there began or ended last. The latest is at the end.
+    reached: Vec<(Whereabouts, Instant)>,
+}
+
+/// Where a connection leads.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Whereabouts {
+    pub(super) server: Url,
+    /// The address that the server's name has led to. `None` if the URL has no name.
+    pub(super) address: Option<SocketAddr>,
 }
 
 /// Registers one connection with a route. It must be detached or dropped before the connection's socket is closed.
 #[derive(Debug)]
 pub(super) struct Registration {
     route: Arc<Route>,
-    pub(super) server: Url,
+    pub(super) to: Whereabouts,
     term: u64,
     number: u64,
 }
@@ -86,6 +97,15 @@ impl Route {
         state.server.clone().filter(|_| is_settled)
     }
 
+    /// Whether this server's name has led to this address, for a connection that began or ended a short while ago.
+    pub(super) fn has_reached(&self, server: &Url, address: IpAddr) -> bool {
+        self.state.lock().reached.iter().any(|(to, at)| {
+            to.server == *server
+                && to.address.is_some_and(|it| it.ip() == address)
+                && at.elapsed() < REACHED_AGE_MAX
+        })
+    }
+
     /// New connections go to this server from now on. Resets all connections to others, and gives their number.
     pub(super) fn switch_to(&self, server: Option<&Url>) -> usize {
         let mut state = self.state.lock();
@@ -115,7 +135,10 @@ impl Route {
                     state.next += 1;
                     return Registration {
                         route: Arc::clone(self),
-                        server,
+                        to: Whereabouts {
+                            server,
+                            address: None,
+                        },
                         term: state.term,
                         number: state.next,
                     };
@@ -127,6 +150,16 @@ impl Route {
 }
 
 impl State {
+    fn note_reached(&mut self, to: &Whereabouts) {
+        if to.address.is_some() {
+            self.reached.retain(|(known, _)| known != to);
+            if self.reached.len() == REACHED_MAX {
+                self.reached.remove(0);
+            }
+            self.reached.push((to.clone(), Instant::now()));
+        }
+    }
+
     fn leave(&mut self) -> usize {
         if self.server.take().is_none() {
             return 0;
@@ -156,6 +189,7 @@ impl Registration {
         if state.term != self.term {
             return Err(io::Error::other("the server is no longer the primary"));
         }
+        state.note_reached(&self.to);
         if let Some(socket) = stream.tcp_socket() {
             state.open.insert(self.number, socket.as_raw_fd());
         }
@@ -164,7 +198,9 @@ impl Registration {
 
     /// Undoes [`Registration::attach`].
     pub(super) fn detach(&self) {
-        self.route.state.lock().open.remove(&self.number);
+        let mut state = self.route.state.lock();
+        state.open.remove(&self.number);
+        state.note_reached(&self.to);
     }
 }
 
@@ -176,3 +212,7 @@ impl Drop for Registration {
 
 /// How long after a failover a client may still not have noticed the end of its session.
 const UNSETTLED: Duration = Duration::from_secs(60);
+/// After this time, an address that a name has lost may belong to a stranger.
+const REACHED_AGE_MAX: Duration = Duration::from_secs(600);
+/// The oldest of more addresses is forgotten.
+const REACHED_MAX: usize = 32;

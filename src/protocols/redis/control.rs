@@ -1,8 +1,11 @@
 //! The control connection: the gate's own connection to the server. The gate uses it to read the server's
 //! command table, to ask for the keys of a command if the table can't tell them, and to unblock clients.
 //!
-//! Each core has one. The command table is discarded with the connection, because a server that was
+//! Each core has one for each address (`controls.rs`). The command table is discarded with the connection, because a server that was
 //! restarted may have other commands.
+//!
+//! Behind one address, a load balancer can lead two connections to two servers. So a question for a session only
+//! goes to the session's run of the server, if the runs of both connections are known.
 
 use std::future::Future;
 use std::io;
@@ -13,6 +16,7 @@ use tokio::sync::Mutex;
 
 use super::keys::Keys;
 use super::link::OwnUser;
+use super::proof::identity::{INFO, run_id};
 use super::tables;
 use super::{Settings, User};
 use crate::base::Buf;
@@ -24,8 +28,16 @@ use crate::marks::keeper::Flight;
 use crate::wire::resp::{Value, write_command};
 
 /// The control connection of one core to one server.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Control {
+    line: Arc<Line>,
+    /// The `run_id` of the server that has to answer.
+    run: Option<Arc<str>>,
+}
+
+/// What the clones of a [`Control`] share.
+#[derive(Debug)]
+struct Line {
     pool: Pool,
     user: OwnUser,
     patience: Duration,
@@ -41,6 +53,16 @@ struct OpenConnection {
     read_at: Instant,
     /// When the last `PING` was sent that the server has answered.
     pinged_at: Option<Instant>,
+    run: Run,
+}
+
+/// The `run_id` of a connection's server.
+#[derive(Debug)]
+enum Run {
+    NotAsked,
+    Is(String),
+    /// The gate's user may not ask, so only the address counts.
+    Hidden,
 }
 
 /// Why the server could not be asked.
@@ -61,6 +83,9 @@ pub enum ControlError {
         /// What was asked.
         what: &'static str,
     },
+    /// A new connection doesn't lead to the server of the session.
+    #[error("another server answers at the address of this connection's server; connect again")]
+    OtherServer,
     /// The server refuses the question.
     #[error("the backend refuses {what}: {text}{advice}")]
     Refused {
@@ -84,7 +109,9 @@ impl ControlError {
             ControlError::Late(_) => {
                 "; does upstream.url lead to a Redis server? If the server is only busy, the gate waits for it"
             }
-            ControlError::NoConn(NoConn::Full) | ControlError::Refused { .. } => "",
+            ControlError::NoConn(NoConn::Full) | ControlError::OtherServer | ControlError::Refused { .. } => {
+                ""
+            }
         };
         Amiss {
             problem: self.into(),
@@ -106,25 +133,43 @@ impl Control {
     /// Makes a control connection to a listener's server. It is opened for the first question. Each question
     /// may take as long as `patience`, and that includes the wait for earlier questions.
     #[must_use]
-    pub fn new(listener: &Listener, settings: &Settings, patience: Duration) -> Control {
-        Control {
-            // It doesn't share the slots of the clients, because it must not wait until a client's connection
-            // ends.
-            pool: Pool::new(listener, Slots::new(1)),
+    pub fn new(
+        listener: &Listener,
+        route: Option<&Arc<Route>>,
+        settings: &Settings,
+        patience: Duration,
+    ) -> Control {
+        Control::over(Control::pool(listener).along(route), settings, patience)
+    }
+
+    /// It doesn't share the slots of the clients, because it must not wait until a client's connection ends.
+    pub(super) fn pool(listener: &Listener) -> Pool {
+        Pool::new(listener, Slots::new(1))
+    }
+
+    /// Like [`Control::new`], with a pool from [`Control::pool`].
+    pub(super) fn over(pool: Pool, settings: &Settings, patience: Duration) -> Control {
+        let line = Arc::new(Line {
+            pool,
             user: OwnUser::of(settings),
             patience,
             connection: Mutex::new(None),
-        }
+        });
+        Control { line, run: None }
     }
 
-    /// It leads to the same server as the clients' connections, and is reset with them.
-    pub(crate) fn along(self, route: Option<&Arc<Route>>) -> Control {
-        let pool = self.pool.along(route);
-        Control { pool, ..self }
+    /// Its questions fail if they can't reach the server with this `run_id`.
+    pub(super) fn for_run(self, run: Option<Arc<str>>) -> Control {
+        Control { run, ..self }
+    }
+
+    /// Whether an answer of the server with this `run_id` will do.
+    pub(super) fn accepts(&self, run: &str) -> bool {
+        self.run.as_deref().is_none_or(|wanted| wanted == run)
     }
 
     /// The command table of the server that runs now. It is right for every connection that was open before
-    /// this call, because they all lead to the server that answers here.
+    /// this call, if it leads to the same address.
     ///
     /// # Errors
     /// [`ControlError`].
@@ -143,8 +188,9 @@ impl Control {
     async fn read_table(&self, anew: bool) -> Result<Arc<Table>, ControlError> {
         let called_at = Instant::now();
         self.in_time(async {
-            let mut held = self.connection.lock().await;
+            let mut held = self.line.connection.lock().await;
             if let Some(mut connection) = held.take()
+                && self.check_run(&mut connection).await.is_ok()
                 && match anew {
                     true => connection.read_at.elapsed() < TABLE_AGE_MIN,
                     // Clients that connect together share a `PING`. So they also share the commit of their records.
@@ -218,7 +264,7 @@ impl Control {
 
     /// Closes the connection.
     pub fn close(&self) {
-        if let Ok(mut held) = self.connection.try_lock()
+        if let Ok(mut held) = self.line.connection.try_lock()
             && let Some(connection) = held.take()
         {
             connection.conn.close();
@@ -237,8 +283,9 @@ impl Control {
         questions: [&[&[u8]]; N],
     ) -> Result<[Value; N], ControlError> {
         self.in_time(async {
-            let mut held = self.connection.lock().await;
+            let mut held = self.line.connection.lock().await;
             if let Some(mut connection) = held.take()
+                && self.check_run(&mut connection).await.is_ok()
                 && let Ok(answers) = exchange_all(&mut connection.conn, questions).await
             {
                 *held = Some(connection);
@@ -252,19 +299,19 @@ impl Control {
         .await
     }
 
-    /// While a question is under way, the connection is taken out of `self.connection`. After an error or a
+    /// While a question is under way, the connection is taken out of `self.line.connection`. After an error or a
     /// timeout it is dropped. If it went back, the next question would read this question's answer.
     async fn in_time<T>(
         &self,
         question: impl Future<Output = Result<T, ControlError>>,
     ) -> Result<T, ControlError> {
-        let answered = tokio::time::timeout(self.patience, question).await;
-        answered.unwrap_or(Err(ControlError::Late(self.patience)))
+        let answered = tokio::time::timeout(self.line.patience, question).await;
+        answered.unwrap_or(Err(ControlError::Late(self.line.patience)))
     }
 
     async fn logged_in(&self) -> Result<Conn, ControlError> {
-        let mut conn = self.pool.connect(Use::Other, self.patience).await?;
-        if let Some(user) = self.user.current() {
+        let mut conn = self.line.pool.connect(Use::Other, self.line.patience).await?;
+        if let Some(user) = self.line.user.current() {
             log_in(&mut conn, &user).await?;
         }
         Ok(conn)
@@ -275,12 +322,31 @@ impl Control {
         let answer = exchange(&mut conn, &[b"COMMAND"]).await?;
         let table = tables::read(&answer).ok_or_else(|| refused("COMMAND", &answer))?;
         tracing::debug!(commands = table.len(), "the backend's commands are read");
-        Ok(OpenConnection {
+        let mut connection = OpenConnection {
             conn,
             table: Arc::new(table),
             read_at: Instant::now(),
             pinged_at: None,
-        })
+            run: Run::NotAsked,
+        };
+        self.check_run(&mut connection).await?;
+        Ok(connection)
+    }
+
+    /// It only asks if a session's run is known. So a proxy that closes a connection for `INFO` is never asked.
+    async fn check_run(&self, connection: &mut OpenConnection) -> Result<(), ControlError> {
+        if self.run.is_some() && matches!(connection.run, Run::NotAsked) {
+            let info = exchange(&mut connection.conn, INFO).await?;
+            connection.run = match run_id(&info) {
+                Some(run) => Run::Is(run),
+                None if info.has_code("NOPERM") => Run::Hidden,
+                None => return Err(refused("INFO", &info)),
+            };
+        }
+        match &connection.run {
+            Run::Is(run) if !self.accepts(run) => Err(ControlError::OtherServer),
+            Run::Is(_) | Run::Hidden | Run::NotAsked => Ok(()),
+        }
     }
 }
 

@@ -148,7 +148,7 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
         let search = |guide| Some(super::follow::search(guide, settings));
         let following = Following::start(&Arc::new(listener.clone()), None, None, search);
         following.primary().await.map_err(std::io::Error::other)?;
-        let control = interactive_control(listener, settings).along(Some(following.route()));
+        let control = interactive_control(listener, Some(following.route()), settings);
         let table = control.table().await?;
         let command = table.find(words[0], words.get(1).copied());
         let keys = match command.map(|command| command.touched(words, words.len())) {

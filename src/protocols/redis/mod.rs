@@ -8,6 +8,7 @@
 mod classify;
 mod command;
 mod control;
+mod controls;
 mod credentials;
 mod error_reply;
 mod explain;
@@ -33,8 +34,8 @@ use smallvec::SmallVec;
 use tokio::net::TcpStream;
 
 use self::control::Control;
+use self::controls::Controls;
 pub use self::credentials::User;
-use self::proof::Survey;
 use self::session::{Connection, Env, Resource, Session};
 pub use self::settings::{RedisKeys, Settings};
 use crate::base::{ClientCert, Idle};
@@ -43,7 +44,7 @@ use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::Sender;
 use crate::decide::rules::redis::RedisRules;
 use crate::decide::rules::verdict::Claims;
-use crate::gate::upstream::{Amiss, Guide, Pool, Search};
+use crate::gate::upstream::{Amiss, Guide, Pool, Route, Search};
 use crate::gate::{self, Asked, CurrentGate, Protocol};
 use crate::net::Watched;
 use crate::observe::Decision;
@@ -84,14 +85,10 @@ impl Protocol for Redis {
     }
 
     fn core(gate: &Gate) -> Core {
-        // A server that is busy with another client's slow command answers late. A client waits for the
-        // answer to the gate's question as long as it would for its own reply.
-        let patience = gate.settings.keys.upstream.response_timeout;
         Core {
             pool: gate.pool(),
             spare: gate.pool().into_spare(),
-            control: Control::new(&gate.listener, &gate.settings, patience).along(gate.route()),
-            survey: Survey::default(),
+            controls: Controls::default(),
         }
     }
 
@@ -154,7 +151,7 @@ impl Protocol for Redis {
 
     async fn probe(gate: &Gate) -> Result<(), Amiss> {
         gate.primary().await?;
-        let control = interactive_control(&gate.listener, &gate.settings).along(gate.route());
+        let control = interactive_control(&gate.listener, gate.route(), &gate.settings);
         let table = control.table().await;
         control.close();
         match table {
@@ -180,7 +177,7 @@ impl Protocol for Redis {
     }
 
     fn end(core: &Core) {
-        core.control.close();
+        core.controls.close();
     }
 }
 
@@ -219,9 +216,9 @@ impl Gate {
 
 /// A control connection for commands such as `fencegate explain`. A person waits for the answer, so it gives
 /// up earlier.
-fn interactive_control(listener: &Listener, settings: &Settings) -> Control {
+fn interactive_control(listener: &Listener, route: Option<&Arc<Route>>, settings: &Settings) -> Control {
     let patience = settings.keys.upstream.response_timeout.min(ANSWER_MAX);
-    Control::new(listener, settings, patience)
+    Control::new(listener, route, settings, patience)
 }
 
 /// The longest time that a person has to wait for the server's answer.
@@ -236,8 +233,7 @@ pub struct Core {
     pool: Pool,
     /// See `session/room.rs`.
     spare: Pool,
-    control: Control,
-    survey: Survey,
+    controls: Controls,
 }
 
 /// The client, as the rules see it.

@@ -1,5 +1,6 @@
 //! What a session knows about itself at its server. `proof/` finds it out, and the holder keeps it.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -10,6 +11,9 @@ pub(crate) struct Identity {
     pub format: u32,
     /// The server, as `upstream.url` names it.
     pub server: String,
+    /// The address that the server's name has led to. Gates before 0.8.0 ignore it, and ask by the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub address: Option<IpAddr>,
     /// Tells the server from all others, and from itself after a restart.
     pub run: String,
     /// The server's number for the session.

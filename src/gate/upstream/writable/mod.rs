@@ -3,6 +3,7 @@
 
 mod choice;
 
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use tokio::sync::{Notify, mpsc};
@@ -10,6 +11,7 @@ use tokio::task::JoinSet;
 
 use self::choice::{Host, Memory};
 pub(crate) use self::choice::{Role, Timeline};
+use super::address::addresses_of;
 use super::asking::{Member, PollError, PollTimes, keep_asking};
 use super::guide::{Finding, Guide, Search};
 use crate::config::{Upstream, Url};
@@ -22,8 +24,8 @@ pub(crate) fn search_writable<M: Member<Answer = Role>>(
 ) -> Search {
     let upstream = &guide.listener.upstream;
     let Some(several) = upstream.url.several() else {
-        let member = member(upstream.clone());
-        return Box::pin(watch_one(guide, member));
+        let (member, url) = (member(upstream.clone()), upstream.url.clone());
+        return Box::pin(watch_one(guide, ByName { member, url }));
     };
     let members = several
         .hosts
@@ -84,6 +86,43 @@ async fn watch_one<M: Member<Answer = Role>>(guide: Guide, member: M) {
             Err(_) => (UpstreamState::Unknown, None),
         };
         guide.tell(Finding::of(state, Some(&upstream.url), trouble));
+    }
+}
+
+/// A member that gives its connection up when its name has moved, because new clients go to the new address.
+struct ByName<M> {
+    member: M,
+    url: Url,
+}
+
+struct NamedLink<L> {
+    link: L,
+    /// Those of the name just before the connection was opened.
+    addresses: Vec<IpAddr>,
+    /// Its first answer always counts. Some names have another address at each lookup.
+    is_new: bool,
+}
+
+impl<M: Member> Member for ByName<M> {
+    type Link = NamedLink<M::Link>;
+    type Answer = M::Answer;
+
+    async fn open(&self) -> Result<Self::Link, PollError> {
+        Ok(NamedLink {
+            addresses: addresses_of(&self.url).await,
+            link: self.member.open().await?,
+            is_new: true,
+        })
+    }
+
+    async fn ask(&self, named: &mut Self::Link) -> Result<M::Answer, PollError> {
+        if !std::mem::take(&mut named.is_new) {
+            let present = addresses_of(&self.url).await;
+            if !present.is_empty() && present != named.addresses {
+                return Err(PollError::Silent("its name has moved".into()));
+            }
+        }
+        self.member.ask(&mut named.link).await
     }
 }
 

@@ -155,6 +155,7 @@ impl Backend {
     async fn ask(&self, found: &mut Findings, spares_plain: bool) -> Result<(), String> {
         let control = Control::new(
             &self.listener,
+            None,
             &self.settings,
             self.listener.upstream.connect_timeout,
         );

@@ -1,9 +1,12 @@
 //! How a server knows one of the gate's connections, and how that is read from its answers.
 
+use std::net::IpAddr;
+
 use serde::{Deserialize, Serialize};
 
 use crate::clients::redis::replies::info_fields;
 use crate::config::{Target, Url};
+use crate::gate::upstream::Conn;
 use crate::wire::resp::Value;
 
 pub(in crate::protocols::redis) const CLIENT_ID: &[&[u8]] = &[b"CLIENT", b"ID"];
@@ -16,6 +19,9 @@ pub(in crate::protocols::redis) struct SessionId {
     redis: u32,
     /// The host and port that the gate has connected to. `None` for a Unix socket.
     server: Option<(String, u16)>,
+    /// The address that the host's name has led to. Gates before 0.8.0 ignore it, and ask by the name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) address: Option<IpAddr>,
     pub(super) run_id: String,
     pub(super) id: i64,
 }
@@ -27,18 +33,21 @@ const VERSION_UNCOVERED: u32 = 2;
 
 impl SessionId {
     pub(in crate::protocols::redis) fn new(
-        server: Option<&Url>,
+        conn: Option<&Conn>,
         run_id: String,
         id: i64,
         is_covered: bool,
     ) -> SessionId {
-        let server = server.and_then(|server| match &server.target {
-            Target::Tcp { host, port } => Some((host.clone(), *port)),
-            Target::Unix { .. } => None,
-        });
+        let server = conn
+            .and_then(Conn::server)
+            .and_then(|server| match &server.target {
+                Target::Tcp { host, port } => Some((host.clone(), *port)),
+                Target::Unix { .. } => None,
+            });
         SessionId {
             redis: if is_covered { VERSION } else { VERSION_UNCOVERED },
             server,
+            address: conn.and_then(Conn::resolved_address),
             run_id,
             id,
         }
@@ -101,6 +110,8 @@ mod tests {
         let session = SessionId::parse(&stored).unwrap();
         assert_eq!(session.server().unwrap().to_string(), "tcp://[::1]:6379");
         assert_eq!(session.text(), stored);
+        let named = stored.replace(r#""::1",6379],"#, r#""cache",6379],"address":"::1","#);
+        assert_eq!(SessionId::parse(&named).unwrap().text(), named);
         assert_eq!(SessionId::parse(&stored.replace(":1,", ":3,")), None);
         assert_eq!(SessionId::parse(r#"{"pid":7}"#), None);
     }

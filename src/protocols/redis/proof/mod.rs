@@ -12,7 +12,7 @@ mod survey;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 pub(super) use self::client_logins::ClientLogin;
 use self::client_logins::Login;
@@ -24,7 +24,7 @@ use super::settings::Settings;
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof, Session};
-use crate::gate::upstream::{PollError, Route};
+use crate::gate::upstream::{Lookout, PollError, Route, Visit};
 use crate::wire::resp::Value;
 
 /// Ends the sessions of these cases, and gives a finding for each.
@@ -52,21 +52,19 @@ pub(super) async fn prove(
             true => upstream.at(&server),
             false => upstream.clone(),
         };
-        let checked = timeout_at(
+        let lookout = Lookout {
+            server: &server,
+            route,
             deadline,
-            check_with_any_login(&server, &logins, &cover, &sessions),
-        )
-        .await;
-        let for_all = |finding| vec![finding; sessions.len()];
-        let found = match checked {
-            Ok(Ok(found)) => found,
-            // The script may be the old session's, and the server doesn't say.
-            Ok(Err(CheckError::Busy)) if !is_former => for_all(Finding::Alive),
-            Ok(Err(CheckError::Busy)) => for_all(unprovable("the former primary is busy with a script")),
-            Ok(Err(CheckError::Rights)) => for_all(unprovable(NO_RIGHTS)),
-            Ok(Err(CheckError::Other(why))) => for_all(unprovable(&why)),
-            Err(_elapsed) => for_all(unprovable("the session's server doesn't answer")),
+            silent: "the session's server doesn't answer",
         };
+        let addresses: Vec<_> = sessions.iter().map(|session| session.address).collect();
+        let ask = |visit: Visit| {
+            let own = visit.places.iter().map(|at| sessions[*at].clone()).collect();
+            let is_former = is_former || visit.is_former;
+            findings_at(Visit { is_former, ..visit }, &logins, &cover, own)
+        };
+        let found = lookout.look(&addresses, ask).await;
         for (place, finding) in places.into_iter().zip(found) {
             findings[place] = finding;
         }
@@ -74,9 +72,27 @@ pub(super) async fn prove(
     findings
 }
 
+async fn findings_at(
+    visit: Visit,
+    logins: &[Login],
+    cover: &Cover,
+    sessions: Vec<SessionId>,
+) -> Vec<Finding> {
+    let for_all = |finding| vec![finding; sessions.len()];
+    match check_with_any_login(&visit.server, logins, cover, &sessions).await {
+        Ok(found) => found,
+        // The script may be the old session's, and the server doesn't say.
+        Err(CheckError::Busy) if !visit.is_former => for_all(Finding::Alive),
+        Err(CheckError::Busy) => for_all(unprovable("the former primary is busy with a script")),
+        Err(CheckError::Rights) => for_all(unprovable(NO_RIGHTS)),
+        Err(CheckError::Other(why)) => for_all(unprovable(&why)),
+    }
+}
+
 /// Tries the rights for proof at the server of this session, on an id that no client has.
 pub(super) async fn try_rights(
     upstream: &Upstream,
+    route: Option<&Arc<Route>>,
     settings: &Settings,
     mut session: SessionId,
 ) -> Option<Finding> {
@@ -85,7 +101,7 @@ pub(super) async fn try_rights(
         upstream: upstream.to_string(),
         identity: Some(session.text()),
     });
-    prove(upstream, None, settings, &[case]).await.pop()
+    prove(upstream, route, settings, &[case]).await.pop()
 }
 
 /// The sessions of each server, with their places among the cases.

@@ -10,7 +10,7 @@ use super::parts::ask_modules;
 use crate::config::Cover;
 use crate::protocols::redis::control::{Control, ControlError};
 
-/// One core's latest result, and until when it counts.
+/// One core's latest result for one address, and until when it counts.
 #[derive(Debug, Default)]
 pub(in crate::protocols::redis) struct Survey(Mutex<Option<(Instant, Surveyed)>>);
 
@@ -29,10 +29,25 @@ pub(in crate::protocols::redis) enum Surveyed {
 
 const VALID_FOR: Duration = Duration::from_secs(10);
 
+impl Surveyed {
+    /// False if it describes another run of the server than the one that `control` is for.
+    pub(in crate::protocols::redis) fn fits(&self, control: &Control) -> bool {
+        match self {
+            Surveyed::Replies {
+                control: Some((run, _)),
+                ..
+            } => control.accepts(run),
+            Surveyed::Replies { control: None, .. } | Surveyed::Closes => true,
+        }
+    }
+}
+
 impl Survey {
     pub(in crate::protocols::redis) async fn of(&self, control: &Control) -> Result<Surveyed, ControlError> {
         let known = self.0.lock().clone();
-        if let Some((_, surveyed)) = known.filter(|(until, _)| Instant::now() < *until) {
+        if let Some((_, surveyed)) =
+            known.filter(|(until, known)| Instant::now() < *until && known.fits(control))
+        {
             return Ok(surveyed);
         }
         let surveyed = match control.ask_all([CLIENT_ID, INFO]).await {

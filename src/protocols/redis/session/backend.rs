@@ -39,7 +39,8 @@ pub(super) async fn table(relay: &mut Relay<'_>) -> Result<Arc<Table>, NotSent> 
     if let Some(table) = &relay.server.table {
         return Ok(Arc::clone(table));
     }
-    let table = ask_control(relay, relay.env.core().control.table()).await?;
+    let control = relay.control();
+    let table = ask_control(relay, control.table()).await?;
     relay.server.table = Some(Arc::clone(&table));
     Ok(table)
 }
@@ -50,13 +51,14 @@ pub(super) async fn find_keys(
     words: &[&[u8]],
     count: usize,
 ) -> Result<(Arc<Table>, Keys), NotSent> {
-    let (is_whole, control) = (words.len() == count, &relay.env.core().control);
+    let is_whole = words.len() == count;
     let mut table = table(relay).await?;
     if table.find(words[0], words.get(1).copied()).is_none() {
         if !is_whole {
             return Err(NotSent::NeedsMore);
         }
         // It may be new on the server.
+        let control = relay.control();
         table = ask_control(relay, control.newer_table()).await?;
         relay.server.table = Some(Arc::clone(&table));
     }
@@ -64,7 +66,10 @@ pub(super) async fn find_keys(
     let keys = match command.map_or(Touched::Unclear, |command| command.touched(words, count)) {
         Touched::Keys(places) => Keys::At(places),
         Touched::Later | Touched::Unclear if !is_whole => return Err(NotSent::NeedsMore),
-        Touched::Later | Touched::Unclear => ask_control(relay, control.keys(words)).await?,
+        Touched::Later | Touched::Unclear => {
+            let control = relay.control();
+            ask_control(relay, control.keys(words)).await?
+        }
     };
     Ok((table, keys))
 }

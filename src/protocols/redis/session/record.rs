@@ -16,10 +16,10 @@ use super::pending::ReplyKind;
 use super::relay::Relay;
 use super::resource::{Resource, asks, error_reply};
 use crate::base::Reason;
+use crate::config::Cover;
 use crate::decide::proof;
 use crate::decide::rules::{Mode, Rules};
 use crate::gate::admission::Refusal;
-use crate::gate::upstream::Conn;
 use crate::marks::keeper::Recorded;
 use crate::observe::paced;
 use crate::protocols::redis::Settings;
@@ -171,11 +171,10 @@ fn warn_once(relay: &Relay<'_>, problem: &str, why: &str) {
 }
 
 async fn learn(relay: &mut Relay<'_>) -> Result<Learned, End> {
-    let core = relay.env.core();
-    let (control, mut parts) = match relay.meanwhile(core.survey.of(&core.control)).await? {
-        Ok(Surveyed::Replies { control, modules }) => (control, modules),
-        Ok(Surveyed::Closes) => return Ok(Learned::Never(CLOSES)),
-        Err(_) => return Ok(Learned::Never(NO_CONTROL)),
+    let surveyed = match survey(relay).await? {
+        Some(Surveyed::Closes) => return Ok(Learned::Never(CLOSES)),
+        Some(replies) => replies,
+        None => return Ok(Learned::Never(NO_CONTROL)),
     };
     let [id, info] = ask_server(relay, [CLIENT_ID, INFO]).await?;
     let has_error = |code| id.has_code(code) || info.has_code(code);
@@ -199,20 +198,40 @@ async fn learn(relay: &mut Relay<'_>) -> Result<Learned, End> {
         ),
         false => (run_id(&info).zip(client_id(&id)), NO_ANSWER),
     };
-    Ok(match found {
-        None => Learned::Never(why_not),
-        Some(_) if found == control => Learned::Never(SHARED),
-        Some((run_id, id)) => {
-            relay.server.state.client_id = Some(Some(id));
-            parts.extend(other_product(&info));
-            let gap = relay.env.gate.settings.cover().gap(&parts);
-            if let Some(why) = &gap {
-                warn_once(relay, "the end of a session is no proof here", why);
-            }
-            let server = relay.server.conn().and_then(Conn::server);
-            Learned::Identity(Box::new(SessionId::new(server, run_id, id, gap.is_none())))
+    let Some((run_id, id)) = found else {
+        return Ok(Learned::Never(why_not));
+    };
+    relay.server.run = Some(run_id.as_str().into());
+    let mut parts = match own_survey(relay, surveyed).await? {
+        Some(Surveyed::Replies { control, .. }) if control == Some((run_id.clone(), id)) => {
+            return Ok(Learned::Never(SHARED));
         }
-    })
+        Some(Surveyed::Replies { modules, .. }) => modules,
+        Some(Surveyed::Closes) | None => vec![Cover::UNLISTED.into()],
+    };
+    relay.server.state.client_id = Some(Some(id));
+    parts.extend(other_product(&info));
+    let gap = relay.env.gate.settings.cover().gap(&parts);
+    if let Some(why) = &gap {
+        warn_once(relay, "the end of a session is no proof here", why);
+    }
+    let identity = SessionId::new(relay.server.conn(), run_id, id, gap.is_none());
+    Ok(Learned::Identity(Box::new(identity)))
+}
+
+/// `None` if the control connection has failed.
+async fn survey(relay: &mut Relay<'_>) -> Result<Option<Surveyed>, End> {
+    let (control, survey) = relay.control_and_survey();
+    Ok(relay.meanwhile(survey.of(&control)).await?.ok())
+}
+
+/// The survey of the session's own run. If the earlier one describes another server, so may the command table.
+async fn own_survey(relay: &mut Relay<'_>, earlier: Surveyed) -> Result<Option<Surveyed>, End> {
+    if earlier.fits(&relay.control()) {
+        return Ok(Some(earlier));
+    }
+    relay.server.table = None;
+    survey(relay).await
 }
 
 /// Every user may send `HELLO`, which tells the id. The control connection can tell the run, if its server has a
@@ -234,7 +253,8 @@ async fn learn_without_rights(
     };
     let number = id.to_string();
     let list: [&[u8]; 4] = [b"CLIENT", b"LIST", b"ID", number.as_bytes()];
-    let asking = relay.env.core().control.ask_all([INFO, &list]);
+    let control = relay.control();
+    let asking = control.ask_all([INFO, &list]);
     let Ok([info, listed]) = relay.meanwhile(asking).await? else {
         return Ok(None);
     };

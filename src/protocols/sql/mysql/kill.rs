@@ -1,5 +1,8 @@
 //! Stops the statement of an older holder with `KILL QUERY`. It never uses `KILL CONNECTION`: that closes the
 //! connection before the statement has ended, so the gate would not learn when it has.
+//!
+//! Another server may have given the same number to a stranger. So a `KILL` goes to the session's address, and only
+//! to the session's run of the server if that is known.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,13 +11,16 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{OptsBuilder, SslOpts};
 use parking_lot::Mutex;
 
+use super::Mysql;
 use super::packets::Packets;
+use super::proof::Own;
 use crate::base::Secret;
 use crate::clients::mysql;
 use crate::config::{Target, Url};
 use crate::gate::upstream::Conn;
 use crate::observe::paced;
-use crate::protocols::sql::{End, ServerKeys};
+use crate::protocols::sql::proof::SessionQueries;
+use crate::protocols::sql::{End, Holder, ServerKeys};
 use crate::wire::mysql::{LoginPacket, OK};
 
 /// The sessions whose statements are to be stopped by the next holder that waits at the same server.
@@ -28,9 +34,27 @@ pub struct ServerSession {
     listings: AtomicU64,
 }
 
+/// The server of a session.
+#[derive(Debug)]
+pub struct ServerRun {
+    /// It has an address in place of a name.
+    url: Url,
+    /// See `Identity::run`. `None` if the session has no identity.
+    run: Option<String>,
+}
+
+/// Why the gate's own user has not stopped a statement.
+#[derive(Debug, thiserror::Error)]
+enum KillError {
+    #[error(transparent)]
+    Failed(#[from] mysql_async::Error),
+    #[error("the server at the session's address is another one, or doesn't say who it is")]
+    OtherServer,
+}
+
 #[derive(Debug)]
 struct KillTarget {
-    server: Url,
+    server: ServerRun,
     id: u64,
     /// It stays locked until a new holder's `KILL QUERY` is answered.
     state: tokio::sync::Mutex<KillState>,
@@ -43,8 +67,26 @@ enum KillState {
     Unanswered,
 }
 
+impl ServerRun {
+    /// For the holder's connection to the server.
+    pub fn of(holder: &Holder<'_, Mysql>, conn: &Conn) -> ServerRun {
+        let own = holder.proof_state.own.as_ref().and_then(|own| own.as_ref().ok());
+        ServerRun {
+            url: conn.same_server(&holder.gate().listener.upstream).url,
+            run: own.map(|own| own.run.clone()),
+        }
+    }
+
+    fn is(&self, other: &ServerRun) -> bool {
+        match (&self.run, &other.run) {
+            (Some(run), Some(other)) => run == other,
+            _ => self.url == other.url,
+        }
+    }
+}
+
 impl ServerSession {
-    pub fn new(server: Url, id: u64) -> ServerSession {
+    pub fn new(server: ServerRun, id: u64) -> ServerSession {
         let state = tokio::sync::Mutex::new(KillState::Clear);
         ServerSession {
             target: Arc::new(KillTarget { server, id, state }),
@@ -52,7 +94,7 @@ impl ServerSession {
         }
     }
 
-    pub fn url(&self) -> &Url {
+    pub fn server(&self) -> &ServerRun {
         &self.target.server
     }
 
@@ -79,7 +121,7 @@ impl ServerSession {
             let Err(error) = killer.kill(server, *id).await else {
                 return;
             };
-            paced!(warn, %server, %error, "upstream.username could not stop the statement of an older holder");
+            paced!(warn, server = %server.url, %error, "upstream.username could not stop the statement of an older holder");
         }
         let mut overtaken = OVERTAKEN.lock();
         if !overtaken.iter().any(|target| self.is(target)) {
@@ -95,12 +137,12 @@ impl Drop for ServerSession {
     }
 }
 
-/// While a new holder waits, its idle connection to the server `url` stops the statements of older ones.
-pub async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
+/// While a new holder waits, its idle connection to the server `at` stops the statements of older ones.
+pub async fn kill_overtaken(at: &ServerRun, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
     let targets: Vec<_> = OVERTAKEN
         .lock()
         .iter()
-        .filter(|target| target.server == *url)
+        .filter(|target| target.server.is(at))
         .cloned()
         .collect();
     for target in targets {
@@ -118,7 +160,7 @@ pub async fn kill_overtaken(url: &Url, server: &mut Conn, login: &LoginPacket) -
         let answer = Packets::ask(server, &login.query(&format!("KILL QUERY {}", target.id))).await?;
         *state = before;
         if answer.first() != Some(&OK) {
-            paced!(warn, server = %url, "a new holder could not stop the statement of an older one, and waits for its end; set upstream.username to a user who may stop it");
+            paced!(warn, server = %at.url, "a new holder could not stop the statement of an older one, and waits for its end; set upstream.username to a user who may stop it");
         }
     }
     Ok(())
@@ -163,9 +205,15 @@ impl Killer {
         }
     }
 
-    async fn kill(&self, server: &Url, id: u64) -> mysql_async::Result<()> {
-        let mut connection = mysql::log_in(self.options(server).into(), None).await?;
-        connection.query_drop(format!("KILL QUERY {id}")).await?;
-        connection.disconnect().await
+    async fn kill(&self, server: &ServerRun, id: u64) -> Result<(), KillError> {
+        let mut own = Own(mysql::log_in(self.options(&server.url).into(), None).await?);
+        if let Some(run) = &server.run
+            && !Mysql::identify(&mut own).await.is_ok_and(|it| it.run == *run)
+        {
+            own.0.disconnect().await?;
+            return Err(KillError::OtherServer);
+        }
+        own.0.query_drop(format!("KILL QUERY {id}")).await?;
+        Ok(own.0.disconnect().await?)
     }
 }

@@ -5,7 +5,7 @@
 //! gate's host after `max_connect_errors` of them.
 
 use super::Mysql;
-use super::kill::ServerSession;
+use super::kill::{ServerRun, ServerSession};
 use super::packets::Packets;
 use super::password;
 use super::proof::Borrowed;
@@ -86,7 +86,6 @@ async fn open(
             .in_time(async { server.start_tls(tls).await.map_err(End::unreachable) })
             .await?;
     }
-    let at_server = ServerSession::new(server.same_server(upstream).url, greeting.connection_id);
     let conversation = authenticate(
         holder,
         packets,
@@ -95,6 +94,7 @@ async fn open(
         Some(greeting),
     )
     .await?;
+    let at_server = ServerSession::new(ServerRun::of(holder, &server), greeting.connection_id);
     Ok((Mysql::new(holder, login, at_server), server, conversation))
 }
 
@@ -142,10 +142,10 @@ pub async fn authenticate(
             .await?;
     }
     if holder.asks(QUESTION_ATTRIBUTE, PROOF) && greeting.is_some() {
-        let url = &server.same_server(&holder.gate().listener.upstream).url;
+        let at = &ServerRun::of(holder, server);
         let line = &mut Borrowed {
             server,
-            url,
+            at,
             login: &login,
             greeting,
             is_free: true,
@@ -259,17 +259,19 @@ async fn admit(
             "the last of max_connections are reserved for sessions with a token",
         ));
     }
-    let url = &server.same_server(&holder.gate().listener.upstream).url;
-    let line = &mut Borrowed {
+    let mut line = Borrowed {
+        at: &ServerRun::of(holder, server),
         server,
-        url,
         login,
         greeting,
         is_free: true,
     };
     if greeting.is_some() {
-        proof::identify(holder, line, None).await?;
+        proof::identify(holder, &mut line, None).await?;
     }
+    // The run is only known now.
+    let at = &ServerRun::of(holder, line.server);
+    let line = &mut Borrowed { at, ..line };
     match holder.is_per_transaction() {
         true => proof::check_new_cases(holder, line).await,
         false => proof::admit(holder, &client.stream, line).await.map(drop),

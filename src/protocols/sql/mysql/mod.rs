@@ -19,7 +19,7 @@ use self::proof::{Borrowed, SetAside};
 use self::upstream_keys::MysqlUpstreamKeys;
 use self::variables::ServerVariables;
 use crate::base::Reason;
-use crate::config::{Configured, Cover, File, List, ListenerKeys, Optional, Reader, Text};
+use crate::config::{Configured, Cover, File, List, ListenerKeys, Optional, Reader, Text, Upstream};
 use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::database::Login;
 use crate::gate::Gate;
@@ -136,7 +136,7 @@ impl Dialect for Mysql {
         let aside = SetAside::new(server, answer_len);
         let mut line = Borrowed {
             server: &mut *aside.server,
-            url: self.at_server.url(),
+            at: self.at_server.server(),
             login: &self.login,
             greeting: None,
             is_free: true,
@@ -148,9 +148,9 @@ impl Dialect for Mysql {
         let Some(user) = &gate.settings.options.killer else {
             return vec![Finding::Unprovable("there is no upstream.username".into()); cases.len()];
         };
-        let open = |server: &_, _database: Option<&str>| role::open(user, server);
+        let open = |name: &_, server: &Upstream, _database: Option<&str>| role::open(user, name, &server.url);
         let cover = Cover::new(&gate.settings.options.proof_covers);
-        sql::proof::prove::<Self, _, _>(&gate.listener.upstream, cases, &cover, open).await
+        sql::proof::prove::<Self, _, _>((&gate.listener.upstream, gate.route()), cases, &cover, open).await
     }
 
     async fn log_in(

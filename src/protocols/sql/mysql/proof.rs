@@ -4,15 +4,15 @@
 //! nothing, and neither does the process list: it hides sessions from a user without `PROCESS`. But `KILL` searches all
 //! sessions before it checks a right. So the proof is its error that there is no such session.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use mysql_async::prelude::Queryable;
 use tokio::time::sleep;
 
 use super::Mysql;
-use super::kill::kill_overtaken;
+use super::kill::{ServerRun, kill_overtaken};
 use super::packets::Packets;
-use crate::config::Url;
 use crate::decide::proof::{Finding, NameId};
 use crate::gate::upstream::{Conn, PollError};
 use crate::observe::paced;
@@ -113,7 +113,7 @@ impl IdentityRow<'_> {
 /// The connection of a client, between two of its commands.
 pub(super) struct Borrowed<'a> {
     pub server: &'a mut Conn,
-    pub url: &'a Url,
+    pub at: &'a ServerRun,
     pub login: &'a LoginPacket,
     /// Only during the first login.
     pub greeting: Option<&'a Greeting>,
@@ -158,6 +158,10 @@ impl SqlConnection for Borrowed<'_> {
         self.greeting.map(|it| (it.connection_id, it.version())).unzip()
     }
 
+    fn address(&self) -> Option<IpAddr> {
+        self.server.resolved_address()
+    }
+
     /// A statement with a table clears the warnings, and this one also `FOUND_ROWS()`. A ping clears `ROW_COUNT()`.
     async fn tidy(&mut self) -> Result<(), End> {
         if let Err(Unanswered::Broken(end)) = self.ask("SELECT 1 FROM (SELECT 1) AS fencegate LIMIT 0").await
@@ -169,7 +173,7 @@ impl SqlConnection for Borrowed<'_> {
 
     async fn meanwhile(&mut self) -> Result<(), End> {
         match self.is_free {
-            true => kill_overtaken(self.url, self.server, self.login).await,
+            true => kill_overtaken(self.at, self.server, self.login).await,
             false => Ok(()),
         }
     }

@@ -17,9 +17,13 @@ pub(super) fn search(guide: Guide, user: &Killer) -> Search {
     })
 }
 
-/// Logs in at one server.
-pub(super) fn open(user: &Killer, url: &Url) -> impl Future<Output = Result<Own, PollError>> + use<> {
-    let server = Server(user.for_host(url).options(url).into());
+/// Logs in at `url`, which leads to the server `name`.
+pub(super) fn open(
+    user: &Killer,
+    name: &Url,
+    url: &Url,
+) -> impl Future<Output = Result<Own, PollError>> + use<> {
+    let server = Server(user.for_host(name).options(url).into());
     async move { server.open().await.map(Own) }
 }
 

@@ -171,7 +171,7 @@ impl Transactional for Mysql {
             is_free: session.is_server_at_rest(),
             greeting: None,
             server: &mut session.link.server,
-            url: session.dialect.at_server.url(),
+            at: session.dialect.at_server.server(),
             login: &session.dialect.login,
         };
         proof::admit(&mut session.holder, &session.link.client.stream, &mut line).await

@@ -19,7 +19,7 @@ use self::set::SessionSettings;
 use self::transaction::Pooled;
 use self::upstream_keys::PostgresUpstreamKeys;
 use crate::base::{Reason, Secret};
-use crate::config::{Configured, Cover, File, Flag, List, ListenerKeys, Optional, Reader, Text};
+use crate::config::{Configured, Cover, File, Flag, List, ListenerKeys, Optional, Reader, Text, Upstream};
 use crate::decide::proof::{Case, Finding};
 use crate::gate::Gate;
 use crate::gate::upstream::{Conn, Guide, Search};
@@ -146,14 +146,20 @@ impl Dialect for Postgres {
         let (upstream, keys) = (&gate.listener.upstream, &gate.settings.options.upstream);
         let user = keys.username.as_deref().unwrap_or_default();
         let login = role::login(upstream, user, keys.password.as_ref());
-        let open = |server: &_, database: Option<&str>| {
+        let open = |_name: &_, server: &Upstream, database: Option<&str>| {
             let mut login = login.clone();
             if let Some(database) = database {
                 login.dbname(database);
             }
-            role::open(upstream.at(server), login)
+            role::open(server.clone(), login)
         };
-        sql::proof::prove::<Self, _, _>(upstream, cases, &Cover::new(&keys.proof_covers), open).await
+        sql::proof::prove::<Self, _, _>(
+            (upstream, gate.route()),
+            cases,
+            &Cover::new(&keys.proof_covers),
+            open,
+        )
+        .await
     }
 
     async fn admit_anew<'k>(session: &mut Session<'k, Self>) -> Result<Flight<'k>, End> {

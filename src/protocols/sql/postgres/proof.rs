@@ -5,6 +5,7 @@
 //! All names are qualified, because a client's connection has the client's `search_path`.
 
 use std::fmt::Write;
+use std::net::IpAddr;
 
 use super::Postgres;
 use super::authentication::from_server;
@@ -202,6 +203,10 @@ impl SqlConnection for Borrowed<'_> {
 
     fn is_free(&self) -> bool {
         self.place.is_some()
+    }
+
+    fn address(&self) -> Option<IpAddr> {
+        self.server.resolved_address()
     }
 
     fn greeting(&self) -> (Option<u64>, Option<&[u8]>) {

@@ -60,12 +60,17 @@ pub(super) async fn identify<D: SessionQueries>(
     // The session has the same server as the route. Otherwise its connection would be lost.
     let server = gate.route().and_then(|route| route.server());
     let server = server.as_ref().unwrap_or(&gate.listener.upstream.url).to_string();
+    let address = conn.address();
     let asking = async {
         if let Some(why) = obstacle {
             return Ok(Err(why.into()));
         }
         let own = match D::identify(conn).await {
-            Ok(own) => Ok(Box::new(Identity { server, ..own })),
+            Ok(own) => Ok(Box::new(Identity {
+                server,
+                address,
+                ..own
+            })),
             Err(unanswered) => Err(unanswered.into_reason()?),
         };
         conn.tidy().await.map(|()| own)

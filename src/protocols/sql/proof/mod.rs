@@ -12,9 +12,10 @@ mod trial;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::net::IpAddr;
 use std::sync::Arc;
 
-use tokio::time::timeout;
+use tokio::time::Instant;
 
 pub(crate) use self::check::{admit, check_new_cases};
 pub(crate) use self::remote::{identify, parts_after_cancel};
@@ -25,7 +26,7 @@ use super::link::End;
 use crate::config::{Cover, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof};
 use crate::gate::PROOF_MAX;
-use crate::gate::upstream::PollError;
+use crate::gate::upstream::{Lookout, PollError, Route, Visit};
 
 /// A connection on which the gate can run statements of its own.
 pub(crate) trait SqlConnection: Send {
@@ -40,6 +41,11 @@ pub(crate) trait SqlConnection: Send {
     /// The session's number and the server's version, as far as the start of the connection has named them.
     fn greeting(&self) -> (Option<u64>, Option<&[u8]>) {
         (None, None)
+    }
+
+    /// The address that the server's name has led to, if this is a client's connection.
+    fn address(&self) -> Option<IpAddr> {
+        None
     }
 
     /// Removes the traces of the gate's statements.
@@ -87,6 +93,7 @@ impl Identity {
         Identity {
             format: FORMAT,
             server: String::new(),
+            address: None,
             run,
             id,
             start,
@@ -132,12 +139,12 @@ impl From<End> for Unanswered {
 }
 
 /// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`, to the given
-/// database or else to the usual one.
+/// database or else to the usual one. It gets the server's URL in the configuration, and where to connect.
 pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output = Result<L, PollError>>>(
-    upstream: &Upstream,
+    (upstream, route): (&Upstream, Option<&Arc<Route>>),
     cases: &[Arc<Case>],
     cover: &Cover,
-    open: impl Fn(&Url, Option<&str>) -> F,
+    open: impl Fn(&Url, &Upstream, Option<&str>) -> F,
 ) -> Vec<Finding> {
     let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect();
     let is_at = |at: usize, server: &Url| {
@@ -152,21 +159,48 @@ pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output 
     let mut findings = vec![Finding::Unprovable(UNKNOWN.into()); cases.len()];
     for server in &servers {
         let places: Vec<usize> = (0..cases.len()).filter(|at| is_at(*at, server)).collect();
-        let own: Vec<_> = places.iter().map(|at| Arc::clone(&cases[*at])).collect();
-        let open = |database: Option<&str>| open(server, database);
-        let looking = async {
-            let mut found = look_alone::<D, L>(open(None), cover, &own).await?;
-            look_into_databases::<D, L, F>(open, cover, &own, &mut found).await?;
-            Ok::<_, Arc<str>>(found)
+        let lookout = Lookout {
+            server: &upstream.at(server),
+            route,
+            deadline: Instant::now() + patience,
+            silent: "it did not answer upstream.username in time",
         };
-        let looked = timeout(patience, looking).await;
-        let looked = looked.unwrap_or_else(|_| Err("it did not answer upstream.username in time".into()));
-        let looked = looked.unwrap_or_else(|why| vec![Some(Finding::Unprovable(why.into())); own.len()]);
-        for (at, finding) in places.into_iter().zip(looked.into_iter().flatten()) {
+        let addresses: Vec<_> = places
+            .iter()
+            .map(|at| identities[*at].as_ref()?.address)
+            .collect();
+        let ask = |visit: Visit| {
+            let own = visit
+                .places
+                .iter()
+                .map(|at| Arc::clone(&cases[places[*at]]))
+                .collect();
+            let open = &open;
+            findings_at::<D, L, F>(move |database| open(server, &visit.server, database), cover, own)
+        };
+        let found = lookout.look(&addresses, ask).await;
+        for (at, finding) in places.into_iter().zip(found) {
             findings[at] = finding;
         }
     }
     findings
+}
+
+/// A finding for each case, from the server that `open` leads to.
+async fn findings_at<D: SessionQueries, L: SqlConnection, F: Future<Output = Result<L, PollError>>>(
+    open: impl Fn(Option<&str>) -> F,
+    cover: &Cover,
+    cases: Vec<Arc<Case>>,
+) -> Vec<Finding> {
+    let looking = async {
+        let mut found = look_alone::<D, L>(open(None), cover, &cases).await?;
+        look_into_databases::<D, L, F>(open, cover, &cases, &mut found).await?;
+        Ok::<_, Arc<str>>(found)
+    };
+    match looking.await {
+        Ok(found) => found.into_iter().flatten().collect(),
+        Err(why) => vec![Finding::Unprovable(why.into()); cases.len()],
+    }
 }
 
 async fn look_alone<D: SessionQueries, L: SqlConnection>(

@@ -24,7 +24,7 @@ impl<'a> Relay<'a> {
             );
             return Err(End::Lost(Reason::UpstreamFailed));
         };
-        let control = &self.env.core().control;
+        let control = &self.control();
         if self.last.blocks_in_module
             && let Ok(modules) = self.meanwhile(Box::pin(ask_modules(control))).await?
         {

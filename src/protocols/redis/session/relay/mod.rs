@@ -22,7 +22,9 @@ use crate::marks::keeper::{Flight, Recorded};
 use crate::net::Alarm;
 use crate::observe::paced;
 use crate::protocols::redis::Settings;
+use crate::protocols::redis::control::Control;
 use crate::protocols::redis::error_reply::ErrorReply;
+use crate::protocols::redis::proof::Survey;
 use crate::wire::resp::write_command;
 
 /// The two connections of a session, and what is under way between them.
@@ -85,6 +87,16 @@ impl<'a> Relay<'a> {
                 self.client.stream.reset();
             }
         }
+    }
+
+    /// The control connection to the server that has this session.
+    pub fn control(&self) -> Control {
+        self.control_and_survey().0
+    }
+
+    pub fn control_and_survey(&self) -> (Control, Arc<Survey>) {
+        let (control, survey) = self.env.core().controls.beside(self.env.gate, self.server.conn());
+        (control.for_run(self.server.run.clone()), survey)
     }
 
     /// Whether the connection goes on under a new configuration.

@@ -28,6 +28,8 @@ pub struct Server {
     conn: Option<Conn>,
     /// The server's command table. It was read after this connection was opened.
     pub table: Option<Arc<Table>>,
+    /// The server's `run_id`, once this connection has told it.
+    pub run: Option<Arc<str>>,
     outbox: Buf,
     /// No request can be queued any more.
     has_ended: bool,
