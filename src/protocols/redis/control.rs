@@ -16,7 +16,7 @@ use tokio::sync::Mutex;
 
 use super::keys::Keys;
 use super::link::OwnUser;
-use super::proof::identity::{INFO, run_id};
+use super::run::{INFO, run_id};
 use super::tables;
 use super::{Settings, User};
 use crate::base::Buf;

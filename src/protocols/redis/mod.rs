@@ -17,6 +17,7 @@ mod keys;
 mod link;
 mod nodes;
 mod proof;
+mod run;
 mod sentinel;
 mod session;
 mod settings;

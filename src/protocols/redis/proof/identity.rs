@@ -4,13 +4,11 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::clients::redis::replies::info_fields;
 use crate::config::{Target, Url};
 use crate::gate::upstream::Conn;
 use crate::wire::resp::Value;
 
 pub(in crate::protocols::redis) const CLIENT_ID: &[&[u8]] = &[b"CLIENT", b"ID"];
-pub(in crate::protocols::redis) const INFO: &[&[u8]] = &[b"INFO", b"server"];
 
 /// One connection at one run of a server. A run never uses an id twice, but the next run does.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -71,18 +69,6 @@ impl SessionId {
     }
 }
 
-/// The `run_id` in an answer to [`INFO`]. A proxy's answer may have several, or one that it has made up of zeros.
-pub(in crate::protocols::redis) fn run_id(info: &Value) -> Option<String> {
-    let mut all = info_fields(info.as_str()?).filter(|(name, _)| *name == "run_id");
-    let ((_, run_id), None) = (all.next()?, all.next()) else {
-        return None;
-    };
-    let is_random = (16..=64).contains(&run_id.len())
-        && run_id.bytes().all(|byte| byte.is_ascii_hexdigit())
-        && run_id.bytes().any(|byte| byte != b'0');
-    is_random.then(|| run_id.to_owned())
-}
-
 /// The id in an answer to [`CLIENT_ID`] or to `HELLO`.
 pub(in crate::protocols::redis) fn client_id(answer: &Value) -> Option<i64> {
     let id = answer.get(b"id").unwrap_or(answer).integer();
@@ -100,7 +86,7 @@ pub(in crate::protocols::redis) fn client_address(answer: &Value) -> Option<&str
 
 #[cfg(test)]
 mod tests {
-    use super::{SessionId, Value, client_address, run_id};
+    use super::{SessionId, Value, client_address};
 
     const RUN: &str = "5c1f0d2a9b8e4c7d6f3a1b0e9d8c7b6a5f4e3d2c";
 
@@ -114,16 +100,6 @@ mod tests {
         assert_eq!(SessionId::parse(&named).unwrap().text(), named);
         assert_eq!(SessionId::parse(&stored.replace(":1,", ":3,")), None);
         assert_eq!(SessionId::parse(r#"{"pid":7}"#), None);
-    }
-
-    #[test]
-    fn only_one_random_run_id_counts() {
-        let of = |text: String| run_id(&Value::Text(text.into_bytes()));
-        let line = format!("run_id:{RUN}\r\n");
-        assert_eq!(of(format!("txt:# Server\r\n{line}")).as_deref(), Some(RUN));
-        assert_eq!(of(line.repeat(2)), None);
-        assert_eq!(of(format!("run_id:{}\r\n", "0".repeat(40))), None);
-        assert_eq!(of("run_id:\r\n".into()), None);
     }
 
     #[test]

@@ -16,10 +16,11 @@ use tokio::time::Instant;
 
 pub(super) use self::client_logins::ClientLogin;
 use self::client_logins::Login;
-use self::identity::{CLIENT_ID, INFO, SessionId, client_id, run_id};
+use self::identity::{CLIENT_ID, SessionId, client_id};
 use self::parts::{ENTERPRISE, HELLO, MODULE_LIST, modules, modules_or_unlisted, other_product};
 pub(super) use self::survey::{Survey, Surveyed};
 use super::link::{OwnUser, connect, log_in};
+use super::run::{INFO, run_id};
 use super::settings::Settings;
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Upstream, Url};

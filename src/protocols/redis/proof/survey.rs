@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::identity::{CLIENT_ID, INFO, client_id, run_id};
+use super::identity::{CLIENT_ID, client_id};
 use super::parts::ask_modules;
 use crate::config::Cover;
 use crate::protocols::redis::control::{Control, ControlError};
+use crate::protocols::redis::run::{INFO, run_id};
 
 /// One core's latest result for one address, and until when it counts.
 #[derive(Debug, Default)]

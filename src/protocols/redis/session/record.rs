@@ -23,11 +23,10 @@ use crate::gate::admission::Refusal;
 use crate::marks::keeper::Recorded;
 use crate::observe::paced;
 use crate::protocols::redis::Settings;
-use crate::protocols::redis::proof::identity::{
-    CLIENT_ID, INFO, SessionId, client_address, client_id, run_id,
-};
+use crate::protocols::redis::proof::identity::{CLIENT_ID, SessionId, client_address, client_id};
 use crate::protocols::redis::proof::parts::other_product;
 use crate::protocols::redis::proof::{SHARED, Surveyed};
+use crate::protocols::redis::run::{INFO, run_id};
 use crate::wire::resp::Value;
 
 /// What is known and recorded of the connection to the server.

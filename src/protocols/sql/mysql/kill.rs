@@ -12,8 +12,8 @@ use mysql_async::{OptsBuilder, SslOpts};
 use parking_lot::Mutex;
 
 use super::Mysql;
+use super::own::Own;
 use super::packets::Packets;
-use super::proof::Own;
 use crate::base::Secret;
 use crate::clients::mysql;
 use crate::config::{Target, Url};

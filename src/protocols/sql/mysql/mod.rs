@@ -3,6 +3,7 @@
 
 mod kill;
 mod login;
+mod own;
 mod packets;
 mod password;
 mod proof;

@@ -4,7 +4,7 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Error, IoError, Opts};
 
 use super::kill::Killer;
-use super::proof::Own;
+use super::own::Own;
 use crate::clients::mysql::{UnknownPlugin, log_in};
 use crate::config::Url;
 use crate::gate::upstream::{Guide, Member, PollError, Role, Search, search_writable};
