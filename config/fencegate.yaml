@@ -121,6 +121,11 @@ listeners:
       # The backend's address: http://HOST:PORT, https://HOST:PORT or unix:/PATH.
       url: "http://127.0.0.1:9000"
 
+      # The Host field that the backend gets, for a server with several sites. fencegate also translates the URLs in
+      # fields such as Destination and Location. If left out, the backend gets the client's Host field. With s3, a
+      # signature covers that field, so fencegate refuses a request that has another one.
+      #host: files.example.com
+
       # How long the backend may take for the head of its answer after it has got the whole request, and how long it may
       # pause afterwards.
       #response_timeout: 60s

@@ -21,7 +21,7 @@ use crate::config::read_secret;
 use crate::net::{ClientFiles, ClientTls, Stream, ask, dial};
 
 /// Where the admin address is, and what the client needs to connect to it.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(super) struct AdminOptions {
     /// The admin address of the running gate: HOST:PORT or https://HOST:PORT [default: 127.0.0.1:9901].
     #[arg(
@@ -54,6 +54,14 @@ pub(super) struct AdminOptions {
 }
 
 impl AdminOptions {
+    /// As with `-c FILE` alone.
+    pub(super) fn of_file(path: &std::path::Path) -> AdminOptions {
+        AdminOptions {
+            config: Some(path.to_owned()),
+            ..AdminOptions::default()
+        }
+    }
+
     /// A client for the admin address that the options name.
     pub(super) fn client(&self) -> Result<Client, Failed> {
         let Found { url, token } = match (&self.admin, &self.config) {

@@ -14,6 +14,7 @@ mod guard;
 mod health;
 mod hold;
 mod init;
+mod process;
 mod reload;
 mod schema;
 mod serve;

@@ -22,7 +22,6 @@ use percent_encoding::percent_decode_str;
 use ring::digest::{SHA256, digest};
 
 use self::job::{Found, Job};
-#[allow(unused_imports, reason = "for `init`")]
 pub(crate) use self::process::split_words;
 pub(crate) use self::role::{NoKeys, Role};
 pub(crate) use self::source::{KeysError, Source};

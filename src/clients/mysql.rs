@@ -34,11 +34,13 @@ pub(crate) fn tls(ca: Option<PathBuf>, pair: Option<(PathBuf, PathBuf)>, name: O
 pub(crate) fn options_for(url: &Endpoint) -> OptsBuilder {
     let (host, port) = url.places[0].host_and_port();
     let has_tls = url.places[0].tls_mode == Mode::Require;
+    let tls =
+        tls(url.named_authority(), url.pair(), None).with_danger_skip_domain_validation(url.waives_name());
     OptsBuilder::default()
         .ip_or_hostname(host)
         .tcp_port(port)
         .prefer_socket(false)
-        .ssl_opts(has_tls.then(|| tls(url.named_authority(), url.pair(), None)))
+        .ssl_opts(has_tls.then_some(tls))
 }
 
 pub(crate) fn at_local_port(port: u16) -> OptsBuilder {

@@ -175,6 +175,11 @@ pub(crate) fn variables_of_admin_bind(path: &Path) -> Vec<String> {
     root.map_or_else(Vec::new, |root| expand::variables_at(&root, &["admin", "bind"]))
 }
 
+/// The values of a text as they are written, with aliases resolved. `None` if it is no YAML.
+pub(crate) fn as_written(text: &str) -> Option<Json> {
+    Some(tree::read(text, &mut findings::Errors::default())?.as_json())
+}
+
 fn load_with<S>(reader: Reader, path: &Path, protocols: &[&ProtocolEntry<S>]) -> Loaded<S> {
     let file = path.display().to_string();
     match read_file(path) {

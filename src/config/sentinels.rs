@@ -64,9 +64,9 @@ impl SentinelKeys {
             (Some(Either::Value(false)), _) | (None, None) => None,
             (Some(Either::Value(true)) | None, Some(tls)) => Some(Arc::clone(tls)),
             (Some(Either::Value(true)), None) => {
-                Some(ClientTlsKeys::none(places).for_several(reader, places, url, &[])?)
+                Some(ClientTlsKeys::none(places).for_several(reader, places, url, &[], false)?)
             }
-            (Some(Either::Map(keys)), _) => Some(keys.for_several(reader, places, url, &[])?),
+            (Some(Either::Map(keys)), _) => Some(keys.for_several(reader, places, url, &[], false)?),
         };
         Some(SentinelAccess { login, tls })
     }

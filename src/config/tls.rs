@@ -78,14 +78,32 @@ impl ClientTlsKeys {
 
     /// Reads the files for the server at `host`. The map `above` has its URL. `None` means that a problem was
     /// reported.
-    fn load(&self, reader: &mut Reader, above: &Places, host: &str, alpn: Alpn) -> Option<Arc<ClientTls>> {
+    fn load(
+        &self,
+        reader: &mut Reader,
+        above: &Places,
+        host: &str,
+        alpn: Alpn,
+        waives_name: bool,
+    ) -> Option<Arc<ClientTls>> {
         let files = ClientFiles {
             ca: self.ca_file.clone(),
             pair: self.pair(reader)?,
             // Backends get the oldest of the protocols that clients may speak.
             alpn: alpn.last().and_then(|name| str::from_utf8(name).ok()),
         };
-        let loaded = match ClientTls::load(files, self.server_name.as_deref().unwrap_or(host)) {
+        let load = match waives_name {
+            true if self.ca_file.is_none() => {
+                reader.problem_at_value(above, "url", NO_AUTHORITY);
+                return None;
+            }
+            true => {
+                reader.imply(above, "tls.checks_name", false);
+                ClientTls::load_for_any_name
+            }
+            false => ClientTls::load,
+        };
+        let loaded = match load(files, self.server_name.as_deref().unwrap_or(host)) {
             // The name or the file comes from the URL, so the problem is reported there.
             Err(unfit)
                 if !self.places.has(unfit.key) && (unfit.key != "ca_file" || self.ca_file.is_some()) =>
@@ -111,13 +129,15 @@ pub(super) fn towards(
     keys: Option<&ClientTlsKeys>,
     alpn: Alpn,
 ) -> Option<Option<Arc<ClientTls>>> {
-    let keys = std::mem::take(&mut reader.url_tls).keys(reader, above, keys);
+    let of_url = std::mem::take(&mut reader.url_tls);
+    let waives_name = of_url.waives_name;
+    let keys = of_url.keys(reader, above, keys);
     let keys = reader.made(above, "url", keys)?;
     let keys = keys.as_ref();
     let by_default = ClientTlsKeys::none(above);
     if url.names_several() {
         return match keys.or((url.scheme == SENTINELS_WITH_TLS).then_some(&by_default)) {
-            Some(keys) => keys.for_several(reader, above, url, alpn).map(Some),
+            Some(keys) => keys.for_several(reader, above, url, alpn, waives_name).map(Some),
             None => Some(None),
         };
     }
@@ -139,7 +159,7 @@ pub(super) fn towards(
             return None;
         }
     };
-    let tls = keys.load(reader, above, host, alpn)?;
+    let tls = keys.load(reader, above, host, alpn, waives_name)?;
     if keys.server_name.is_none() {
         let name = format!("{}.server_name", above.path("tls"));
         reader.shown.push((name, host.clone().into()));
@@ -155,8 +175,15 @@ impl ClientTlsKeys {
         above: &Places,
         url: &Url,
         alpn: Alpn,
+        waives_name: bool,
     ) -> Option<Arc<ClientTls>> {
-        let tls = self.load(reader, above, url.several()?.hosts.first()?.host()?, alpn)?;
+        let tls = self.load(
+            reader,
+            above,
+            url.several()?.hosts.first()?.host()?,
+            alpn,
+            waives_name,
+        )?;
         Some(match self.server_name {
             Some(_) => tls,
             None => Arc::new(tls.for_any_host()),
@@ -248,3 +275,5 @@ fn warn_if_expired(reader: &mut Reader, places: &Places, tls: &dyn Watched) {
         reader.warn_at_value(places, "cert_file", Some(message.into()));
     }
 }
+
+const NO_AUTHORITY: &str = "anybody can get a certificate from a public authority, so a check without the name needs your own in tls.ca_file";

@@ -31,6 +31,21 @@ pub(super) enum Value {
     Bad,
 }
 
+impl Node {
+    /// Each single value is a text.
+    pub(super) fn as_json(&self) -> serde_json::Value {
+        match &self.value {
+            Value::Nothing | Value::Bad => serde_json::Value::Null,
+            Value::Text(text) => (**text).into(),
+            Value::List(items) => items.iter().map(Node::as_json).collect(),
+            Value::Map(entries) => entries
+                .iter()
+                .map(|entry| (&*entry.key, entry.node.as_json()))
+                .collect(),
+        }
+    }
+}
+
 /// One key of a map.
 #[derive(Clone, Debug)]
 pub(super) struct Entry {

@@ -6,6 +6,7 @@ use crate::base::percent::decoded;
 use crate::base::url::{Parts, has_secret_inside, is_secret};
 use crate::endpoint::options::{Options, Setting, flag, plain};
 use crate::endpoint::tls::Mode;
+use crate::endpoint::{AS_LIBPQ, CHECKS_NAME, waives_name};
 
 /// What a URL says about TLS.
 #[derive(Debug, Default)]
@@ -16,6 +17,8 @@ pub(super) struct UrlTls {
     pub(super) files: [Option<String>; 3],
     /// The host, if `hostaddr` has taken its place.
     pub(super) server_name: Option<String>,
+    /// The certificate needs only the authority of `ca_file`.
+    pub(super) waives_name: bool,
 }
 
 /// Each key under `tls`, and the options that stand for it.
@@ -72,7 +75,14 @@ pub(super) fn refusal(option: &Setting) -> UpstreamError {
 impl UrlTls {
     /// Takes the options that the gate can follow.
     pub(super) fn take(options: &mut Options) -> Result<UrlTls, UpstreamError> {
-        let mut tls = UrlTls::default();
+        let mut tls = UrlTls {
+            waives_name: waives_name(options),
+            ..UrlTls::default()
+        };
+        if tls.waives_name {
+            options.take(AS_LIBPQ);
+            options.take(CHECKS_NAME);
+        }
         for option in &options.0 {
             let is_file = !option.value.is_empty() && FILES.iter().any(|(_, names)| option.is_named(names));
             let mode = mode_of(option).or(is_file.then_some(Mode::Require));

@@ -35,6 +35,23 @@ impl Endpoint {
         }
     }
 
+    /// With TLS, and a check of the certificate and its name that printed URLs keep.
+    pub(crate) fn checking_name(&self) -> Result<Endpoint, UrlError> {
+        self.with_tls(&TlsOptions {
+            waives_name: false,
+            demands_check: Some("sslmode".into()),
+            ..self.places[0].tls_options.checking()
+        })
+    }
+
+    /// For a gate that this process has started itself. Its authority may be unknown on this host.
+    pub(crate) fn trusting_any_certificate(&self) -> Result<Endpoint, UrlError> {
+        self.with_tls(&TlsOptions {
+            checks_certificate: false,
+            ..TlsOptions::with(self.places[0].tls_mode)
+        })
+    }
+
     /// Without the client's certificate.
     pub(crate) fn without_certificate(&self) -> Result<Endpoint, UrlError> {
         let mut options = self.places[0].tls_options.clone();

@@ -29,8 +29,11 @@ impl Connector {
             let name = ServerName::try_from(name.to_owned()).map_err(|_| UrlError::ServerName)?;
             return Ok(Connector::Trusting(config, name));
         }
-        let tls = ClientTls::load(files, name).map_err(UrlError::TlsFile)?;
-        Ok(Connector::Checking(tls))
+        let tls = match options.waives_name {
+            true => ClientTls::load_for_any_name(files, name),
+            false => ClientTls::load(files, name),
+        };
+        Ok(Connector::Checking(tls.map_err(UrlError::TlsFile)?))
     }
 
     pub(super) async fn upgrade(&self, stream: Stream) -> io::Result<Stream> {

@@ -27,6 +27,7 @@ pub(crate) use self::place::Place;
 use self::query::Query;
 pub(crate) use self::store::Reading;
 use self::tls::Mode;
+pub(crate) use self::tls_options::{AS_LIBPQ, CHECKS_NAME, waives_name};
 use self::tls_options::{TlsOptions, checks_as_node};
 use crate::base::url::Parts;
 
@@ -67,6 +68,13 @@ pub(crate) enum Protocol {
     Mysql,
     /// In a first line.
     Tcp,
+}
+
+/// What a URL leads to. A gate's certificate always needs its name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Peer {
+    Gate,
+    Store,
 }
 
 /// What a scheme says.
@@ -128,21 +136,25 @@ impl Endpoint {
 
     fn parse(text: &str) -> Result<Endpoint, UrlError> {
         let parts = Parts::split(text).ok_or(UrlError::NoUrl)?;
-        Endpoint::of(&parts, Reading::Application).map_err(|error| match parts.has_late_login() {
+        Endpoint::of(&parts, Reading::Application, Peer::Gate).map_err(|error| match parts.has_late_login() {
             true => UrlError::AfterLateLogin(Box::new(error)),
             false => error,
         })
     }
 
-    fn of(parts: &Parts<'_>, reading: Reading) -> Result<Endpoint, UrlError> {
+    fn of(parts: &Parts<'_>, reading: Reading, peer: Peer) -> Result<Endpoint, UrlError> {
         let scheme = Scheme::read(parts, reading)?;
         let may_show_password = parts.has_late_login();
         let mut options = Query::read(parts, scheme.protocol);
         let hosts = hosts::take(parts, &scheme, &mut options)?;
-        let tls = match reading {
+        let given = options.clone().take_all(|_| true);
+        let mut tls = match reading {
             Reading::Application => take_tls(&scheme, &mut options)?,
             Reading::Bypass => store::tls_for_bypass(&scheme, &mut options),
         };
+        if peer == Peer::Store && matches!(scheme.protocol, Protocol::Postgres | Protocol::Mysql) {
+            tls.waive_name(given, scheme.protocol == Protocol::Postgres);
+        }
         options
             .warnings
             .extend(tls.unused.iter().cloned().map(UrlWarning::UnusedOption));

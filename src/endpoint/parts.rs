@@ -29,6 +29,11 @@ impl Endpoint {
         self.places[0].tls_mode != Mode::Disable && self.places[0].tls_options.checks_certificate
     }
 
+    /// Whether a store's certificate needs only the authority, and not the name.
+    pub(crate) fn waives_name(&self) -> bool {
+        self.places[0].tls_options.waives_name
+    }
+
     /// The client's certificate and its key.
     pub(crate) fn pair(&self) -> Option<(PathBuf, PathBuf)> {
         self.places[0].tls_options.pair.clone()
@@ -85,20 +90,35 @@ impl Endpoint {
             .demands_check
             .as_deref()
             .filter(|_| !options.checks_certificate);
-        let binding = self
-            .option("channelbinding")
-            .or_else(|| variable("PGCHANNELBINDING"));
-        let binds = self.protocol == Protocol::Postgres && binding.as_deref() == Some("require");
+        let needs_kerberos = self.requires("gssencmode").then_some("gssencmode=require");
         options
             .unused
             .first()
             .map(String::as_str)
             .or(demand)
-            .or(binds.then_some("channel_binding=require"))
+            .or(needs_kerberos)
+    }
+
+    /// Whether the login must be tied to the server's certificate. A gate stands in the way of that.
+    pub(crate) fn binds_channel(&self) -> bool {
+        self.requires("channelbinding")
+    }
+
+    /// Whether this option of libpq, or else its variable, is `require`.
+    fn requires(&self, name: &str) -> bool {
+        let value = self
+            .option(name)
+            .or_else(|| variable(&format!("PG{}", name.to_uppercase())));
+        self.protocol == Protocol::Postgres && value.as_deref() == Some("require")
+    }
+
+    /// The options for TLS that mean nothing to our connections.
+    pub(crate) fn unknown_tls_options(&self) -> &[String] {
+        &self.places[0].tls_options.unknown
     }
 
     pub(crate) fn has_tls_of(&self, other: &Endpoint) -> bool {
-        let tls = |url: &Endpoint| (url.places[0].tls_mode, url.checks_certificate(), url.authority());
+        let tls = |url: &Endpoint| (url.forced_tls().mode, url.places[0].tls_mode, url.authority());
         tls(self) == tls(other)
     }
 
@@ -127,10 +147,10 @@ impl Endpoint {
     /// For a database that is tried with TLS, whatever the URL's mode is.
     pub(crate) fn forced_tls(&self) -> Tls {
         let options = &self.places[0].tls_options;
-        let mode = if self.checks_certificate() {
-            Mode::VerifyFull
-        } else {
-            Mode::Require
+        let mode = match (self.checks_certificate(), self.waives_name()) {
+            (true, false) => Mode::VerifyFull,
+            (true, true) => Mode::VerifyCa,
+            (false, _) => Mode::Require,
         };
         Tls::new(mode, options.ca.clone(), options.pair.clone())
     }

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 
 use super::options::Setting;
-use super::tls_options::{TlsOptions, setting};
+use super::tls_options::{AS_LIBPQ, TlsOptions, setting};
 use super::variable;
 use super::{Endpoint, Protocol, place};
 use crate::base::percent::{encoded, encoded_path};
@@ -19,8 +19,8 @@ impl Endpoint {
     /// It is empty, or begins with `?`.
     pub(crate) fn query_for_job(&self) -> String {
         let (_, mut options) = place::origin(&self.places, "");
-        if self.places[0].tls_options.demands_check.is_some() {
-            self.demand_full_check(&mut options);
+        if self.places[0].tls_options.demands_check.is_some() || self.waives_name() {
+            self.demand_check(&mut options);
         }
         if let Some(authority) = options.iter_mut().find(|option| option.is_named("sslrootcert")) {
             match self.protocol {
@@ -43,7 +43,7 @@ impl Endpoint {
         let (_, mut options) = place::origin(&self.places, "");
         options.retain(|option| !option.is_named("sslrootcert"));
         if self.checks_certificate() {
-            self.demand_full_check(&mut options);
+            self.demand_check(&mut options);
         }
         with_options(String::new(), &options)
     }
@@ -57,6 +57,7 @@ impl Endpoint {
                 && !name.is_empty()
                 && !is_secret(name)
                 && !TlsOptions::is_for_tls(&setting(option))
+                && !setting(option).is_named(AS_LIBPQ)
         };
         let mut options = Vec::from_iter(query.split('&').filter(is_kept));
         let mut scheme = self.scheme.clone();
@@ -80,10 +81,21 @@ impl Endpoint {
         }
     }
 
-    fn demand_full_check(&self, options: &mut Vec<Setting>) {
+    fn demand_check(&self, options: &mut Vec<Setting>) {
         if self.is_database() {
             options.retain(|option| !option.is_named("sslmode"));
-            options.insert(0, setting(self.full_check()));
+            let without_name = self.check_without_name().filter(|_| self.waives_name());
+            let wanted = without_name.unwrap_or(self.full_check());
+            options.splice(0..0, wanted.split('&').map(setting));
+        }
+    }
+
+    /// The options of a database whose certificate needs only the authority.
+    pub(crate) fn check_without_name(&self) -> Option<&'static str> {
+        match self.protocol {
+            Protocol::Mysql => Some("ssl-mode=VERIFY_CA&ssl_verify_identity=false"),
+            Protocol::Postgres => Some("sslmode=verify-ca&uselibpqcompat=true"),
+            Protocol::Http | Protocol::Redis | Protocol::Tcp => None,
         }
     }
 

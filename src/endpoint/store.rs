@@ -4,7 +4,7 @@ use super::options::Setting;
 use super::query::Query;
 use super::tls::Mode;
 use super::tls_options::TlsOptions;
-use super::{Endpoint, Protocol, Scheme, UrlError, variable};
+use super::{Endpoint, Peer, Protocol, Scheme, UrlError, variable};
 use crate::base::percent::decoded;
 use crate::base::url::{Parts, has_secret_inside, is_secret};
 
@@ -41,7 +41,7 @@ impl Endpoint {
         let read = |hosts| {
             let parts = Parts { hosts, ..parts };
             match reading {
-                Reading::Application => Endpoint::of(&parts, reading)?.behind_outer_hold(),
+                Reading::Application => Endpoint::of(&parts, reading, Peer::Store)?.behind_outer_hold(),
                 Reading::Bypass => Endpoint::for_bypass(&parts),
             }
         };
@@ -57,7 +57,7 @@ impl Endpoint {
         if !is_text(parts.login) || !is_text(parts.rest) || has_secret_inside(parts.path()) {
             return Err(UrlError::WrongServer);
         }
-        let endpoint = Endpoint::of(parts, Reading::Bypass)?;
+        let endpoint = Endpoint::of(parts, Reading::Bypass, Peer::Store)?;
         if endpoint.places.iter().any(|place| place.host_and_port().1 == 0) {
             return Err(UrlError::WrongServer);
         }

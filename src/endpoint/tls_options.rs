@@ -15,10 +15,14 @@ pub(super) struct TlsOptions {
     /// `Disable`, `Prefer` or `Require`. The check stands apart, because `hold` can make it with `Prefer` too.
     pub(super) mode: Mode,
     pub(super) checks_certificate: bool,
+    /// Only the authority is checked: see [`waives_name`].
+    pub(super) waives_name: bool,
     /// The first option that demands a check of the certificate. The job's own client may make none without it.
     pub(super) demands_check: Option<String>,
     /// The options about trust that `hold` doesn't use.
     pub(super) unused: Vec<String>,
+    /// The other options that our connections don't follow, such as a list of ciphers.
+    pub(super) unknown: Vec<String>,
     pub(super) ca: Option<PathBuf>,
     /// The client's certificate and its key.
     pub(super) pair: Option<(PathBuf, PathBuf)>,
@@ -33,8 +37,10 @@ impl TlsOptions {
         TlsOptions {
             mode,
             checks_certificate: true,
+            waives_name: false,
             demands_check: None,
             unused: Vec::new(),
+            unknown: Vec::new(),
             ca: None,
             pair: None,
             switch_off: None,
@@ -99,6 +105,13 @@ impl TlsOptions {
         }
     }
 
+    /// Follows [`waives_name`]. `given` are all options of a database's URL.
+    pub(super) fn waive_name(&mut self, given: Options, is_postgres: bool) {
+        let mut all = from_environment(is_postgres);
+        all.0.extend(given.0);
+        self.waives_name = self.ca.is_some() && waives_name(&all);
+    }
+
     /// The same files, for TLS with a checked certificate.
     pub(super) fn checking(&self) -> TlsOptions {
         let mut options = self.clone();
@@ -141,6 +154,8 @@ impl TlsOptions {
         self.demands_check = demand.map(|one| one.written_name.clone());
         let unused = given.0.iter().filter(|setting| setting.is_named(UNUSED));
         self.unused = unused.map(|setting| setting.written_name.clone()).collect();
+        let unknown = given.0.iter().filter(|setting| !setting.is_named(HEEDED));
+        self.unknown = unknown.map(|setting| setting.written_name.clone()).collect();
         self
     }
 }
@@ -178,6 +193,15 @@ fn demands_check(setting: &Setting) -> bool {
         "sslfactory" => true,
         name => (name.contains("verify") || name == "sslcheckhostname") && setting.is_on(),
     }
+}
+
+/// Whether the options say that a certificate of the authority in their file needn't have the host's name. The mode alone
+/// doesn't say so, because `verify-ca` checks the name too.
+pub(crate) fn waives_name(options: &Options) -> bool {
+    let mode = options.get("sslmode").and_then(Mode::read);
+    let is_asked_for = options.flag(AS_LIBPQ).is_ok_and(|flag| flag == Some(true))
+        || options.flag(CHECKS_NAME).is_ok_and(|flag| flag == Some(false));
+    is_asked_for && matches!(mode, Some(Mode::Require | Mode::VerifyCa))
 }
 
 /// Whether the option says that the certificate is not to be checked.
@@ -235,6 +259,14 @@ fn from_environment(is_read: bool) -> Options {
 
 const OTHER_NAMES: &str =
     "usessl requiressl serversslcert skipverify trustservercertificate verifyservercertificate";
+/// The two spellings of [`waives_name`]: that of node-postgres, and that of MySQL's drivers for Python.
+pub(crate) const AS_LIBPQ: &str = "uselibpqcompat";
+pub(crate) const CHECKS_NAME: &str = "sslverifyidentity";
+/// The options that our connections follow, or that make no connection less safe.
+const HEEDED: &str = "sslmode ssl usessl tls requiressl ssldisabled sslverifycert sslverifyidentity sslcheckhostname \
+    sslverifyservercert sslcertreqs sslaccept sslfactory skipverify trustservercertificate verifyservercertificate \
+    sslrootcert sslca sslcacerts sslcafile serversslcert sslcert sslcertfile sslkey sslkeyfile sslsni sslcompression \
+    uselibpqcompat";
 /// Options that decide whom the client trusts or what it shows.
 const UNUSED: &str = "sslcrl sslcrldir sslpassword sslcapath sslcadata sslvalidateocsp truststore keystore \
     trustcertificatekeystoreurl clientcertificatekeystoreurl";

@@ -51,6 +51,17 @@ impl Presented {
         }
     }
 
+    /// The lowest token of a lock that nobody has taken.
+    pub(super) fn made_up(lock: Option<&str>, program: &OsStr) -> Presented {
+        Presented {
+            token: "1".into(),
+            name: lock.map(|name| encoded(name.as_bytes())),
+            list: None,
+            holder: holder(program),
+            is_name_asked_for: false,
+        }
+    }
+
     /// What stands in the token's usual place: the number of a single lock, else `by-lock`.
     pub(super) fn token(&self) -> &str {
         &self.token

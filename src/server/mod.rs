@@ -42,6 +42,7 @@ use std::time::Duration;
 pub use self::files::outlive_size_limit;
 pub(crate) use self::note::Note;
 pub use self::reload::compare;
+pub(crate) use self::reload::keys_for_restart;
 use self::running::Running;
 use self::signals::Signals;
 pub use self::store::settings;

@@ -35,8 +35,11 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
 
 /// Refuses changes of keys that can't change while the process runs.
 pub fn check_fixed(changed: &[String]) -> Result<(), NotReloaded> {
-    let is_fixed = |key: &&String| FIXED.iter().any(|fixed| key.starts_with(fixed));
-    let fixed: Vec<&str> = changed.iter().filter(is_fixed).map(String::as_str).collect();
+    let fixed: Vec<&str> = changed
+        .iter()
+        .map(String::as_str)
+        .filter(|key| is_fixed(key))
+        .collect();
     match fixed.is_empty() {
         true => Ok(()),
         false => Err(NotReloaded(format!(
@@ -44,6 +47,24 @@ pub fn check_fixed(changed: &[String]) -> Result<(), NotReloaded> {
             fixed.join(", ")
         ))),
     }
+}
+
+/// The keys that only a restart can change. A running gate shows its settings as `running`.
+pub(crate) fn keys_for_restart(running: &Value, after: &Config) -> Vec<String> {
+    let differs = |(key, value): &&(String, Value)| {
+        let before = running.pointer(&format!("/{}", key.replace(['.', '['], "/").replace(']', "")));
+        is_fixed(key) && !means_the_same(key, before, Some(value))
+    };
+    after
+        .shown
+        .iter()
+        .filter(differs)
+        .map(|(key, _)| key.clone())
+        .collect()
+}
+
+fn is_fixed(key: &str) -> bool {
+    FIXED.iter().any(|fixed| key.starts_with(fixed))
 }
 
 /// Says in lines for people what a reload from `before` to `after` would do.

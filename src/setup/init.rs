@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use super::draft::Draft;
+use super::draft::{Draft, shell};
 use super::stores::{self, Data};
 use crate::base::url::Parts;
 use crate::clients::in_time;
@@ -97,7 +97,7 @@ pub(crate) async fn add_all(draft: &mut Draft, stores: Vec<Endpoint>) -> Result<
 }
 
 /// What must hold for each kind of store. Returns the addresses of the URL's first host.
-async fn check(draft: &Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>> {
+async fn check(draft: &mut Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>> {
     if url.has_certificate() {
         return Err(io::Error::other(
             "the job logs in with a certificate, and the gate would show it for clients that have none; write a listener that \
@@ -106,9 +106,25 @@ async fn check(draft: &Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>> {
     }
     if let Some(option) = url.unheeded_check() {
         return Err(io::Error::other(format!(
-            "the gate can't check the certificate as {option} asks; if they are enough, write sslmode=verify-full and \
+            "the gate can't check the server as {option} asks; if they are enough, write sslmode=verify-full and \
              sslrootcert=FILE in its place"
         )));
+    }
+    if url.binds_channel() {
+        let user = url.login().user.unwrap_or_default();
+        let checked = url.checking_name().map_err(io::Error::other)?;
+        return Err(io::Error::other(format!(
+            "channel_binding=require ties the login to the server's certificate, and no gate can stand between them. The gate can \
+             check the certificate and its name instead. If that is enough, unset PGCHANNELBINDING if it is set, and give init {}",
+            shell(&checked.for_job(&user, &url.login().place))
+        )));
+    }
+    if let unknown @ [_, ..] = url.unknown_tls_options() {
+        draft.steps.note(format!(
+            "Warning: {}: the gate's connection has TLS 1.2 or 1.3 with its own ciphers, and doesn't follow these options: {}.",
+            url.address(),
+            unknown.join(", ")
+        ));
     }
     let addresses: Vec<_> = tokio::net::lookup_host(url.address()).await?.collect();
     // The printed commands have the store's address, and run on the hosts of the job.

@@ -9,4 +9,5 @@ pub(crate) mod outcome;
 pub(crate) mod place;
 pub(crate) mod probe;
 mod stores;
+pub(crate) mod trial;
 pub(crate) mod verify;

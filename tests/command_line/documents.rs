@@ -193,7 +193,7 @@ fn the_manual_is_short_and_names_no_earlier_version() {
     manual.retain(|(path, _)| path.starts_with("docs/") && path != "docs/configuration.md");
     let bytes: usize = manual.iter().map(|(_, text)| text.len()).sum();
     assert!(
-        manual.len() <= 22 && bytes <= 200_000,
+        manual.len() <= 23 && bytes <= 200_000,
         "{} pages, {bytes} bytes",
         manual.len()
     );

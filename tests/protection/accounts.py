@@ -35,8 +35,11 @@ class Minio:
         return ADDRESS + f"curl -f {login * bool(client.password)} {'-X PUT -d 1' * (verb == 'write')} http://$A/reports/{place}/a"
 
     def lock_down(self, steps):
-        sh(GATE, steps.lines(""))
-        sh(GATE, f"! {{ {steps.lines('')} }}")
+        sh(GATE, f"mc alias set weak http://store:9000 reader {PASSWORD} --api S3v4")
+        assert "rights are unchanged" in sh(GATE, "! sh 2>&1", steps.lines("").replace(" store", " weak"))
+        for _ in range(2):
+            sh(GATE, "sh", steps.lines(""))
+        assert sh(GATE, "mc admin user list store").count(" fencegate-") == 2, "the gate's user and the job's policy"
 
 
 class WebDav:
@@ -92,6 +95,8 @@ class Redis:
         return ADDRESS + f"redis-cli -e -h $HOST -p $PORT {login} {'INCR' if verb == 'write' else 'GET'} {place}"
 
     def lock_down(self, steps):
+        assert "NOPERM" in sh(GATE, f"! ADMIN=reader REDISCLI_AUTH={PASSWORD} sh 2>&1", steps.lines(""))
+        sh(GATE, "cmp fence.redis-password fence.redis-job-password")
         sh(GATE, "export REDISCLI_AUTH=administrator\n" + steps.lines(""))
 
 
@@ -127,7 +132,7 @@ class Postgres:
 
     def lock_down(self, steps):
         self.allow(steps.lines("host"))
-        sh(STORE, f"{PSQL} own", steps.lines("SELECT"))
+        sh(STORE, f"{PSQL} own", steps.lines("\\set", "DO"))
 
 
 class MariaDb:

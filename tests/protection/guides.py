@@ -56,15 +56,15 @@ def cron_job():
     guide.run(GATE, "fencegate init", lambda command: command + " >> printed")
     steps = Steps(sh(GATE, "cat printed"))
     until(GATE, "fencegate health --ready")
-    for printed, part in [(steps.preparation, "CREATE"), (steps.hold, "# nightly\n"), (steps.verify, "fencegate verify")]:
+    for printed, part in [(steps.hold, "# nightly\n"), (steps.verify, "fencegate verify")]:
         assert " ".join(printed.split()) in " ".join(guide.text(part).replace("\\", "").replace('"$@"', "").split()), printed
-    sh(STORE, f"{PSQL} app", guide.text("CREATE"))
+    sh(STORE, f"{PSQL} app", steps.preparation)
     guide.run(JOB1, "chmod")
     places = json.loads(sh(JOB1, f". ./job.env; ! {steps.verify} --json"))["places"]
     assert [[one["check"] for one in place["checks"] if one["result"] == "fails"] for place in places] == [["direct-write"]] * 2
     ACCESS.write_text(steps.lines("host ") + ACCESS.read_text())
-    sh(STORE, f"{PSQL} app", steps.lines("SELECT"))
-    sh(GATE, steps.lines("").split(steps.lines("SELECT"))[1])
+    sh(STORE, f"{PSQL} app", steps.blocks[1])
+    sh(GATE, steps.blocks[2])
     guide.run(JOB2, "chmod")
     guide.run(JOB2, "fencegate verify")
     assert sh(JOB1, f". ./job.env; {steps.verify}").endswith("and so is a direct one with this login\n")
@@ -76,7 +76,7 @@ def cron_job():
     os.environ.update(PGPASSWORD=PASSWORD, AWS_ACCESS_KEY_ID="job", AWS_SECRET_ACCESS_KEY=PASSWORD)
     with_a_paused_holder(steps.hold)
     os.environ.update(AWS_ACCESS_KEY_ID="shop", LOCK_URL="postgres://job@store/app_locks")
-    sh(JOB1, named("shop", "AWS_ENDPOINT_URL=http://store:9000 DATABASE_URL=postgres://shop@store/app ./job"))
+    sh(JOB1, named("shop", "AWS_ENDPOINT_URL_S3=http://store:9000 DATABASE_URL=postgres://shop@store/app ./job"))
     assert sh(STORE, f"{PSQL} app", "TABLE runs").split() == ["job1", "job2", "timer", "next", "shop"]
     assert sh(STORE, f"{PSQL} app", "SELECT tablename FROM pg_tables WHERE schemaname = 'public'") == "runs\n"
     assert sh(GATE, "mc find store/reports") == "store/reports/today\n"

@@ -45,10 +45,10 @@ def mariadb_and_webdav():
     assert "as they reach it" in sh(STORE, "! fencegate init --jobs job1 mysql://job@localhost/app 2>&1")
     steps = Steps.begin(f"fencegate init --name nightly --jobs job1,job2 mysql://job@store/app {urls}", job)
     assert "Found MariaDB" in steps.text and "Found WebDAV" in steps.text, steps.text
-    sh(STORE, MARIADB, steps.preparation.replace("THE PASSWORD OF THE JOB", PASSWORD))
+    sh(STORE, MARIADB, steps.preparation)
     steps.assert_open()
     sh(STORE, MARIADB, "CREATE DEFINER = job VIEW app.seen AS SELECT * FROM app.runs")
-    sh(STORE, MARIADB, steps.lines("RENAME", "GRANT") + "SELECT * FROM app.seen")
+    sh(STORE, MARIADB, steps.blocks[0] + "SELECT * FROM app.seen")
     sh(STORE, steps.lines("nft"))
     (here / "of-apache").write_text(steps.lines("<", "AuthMerging", "Require"))
     (here / "of-nginx").write_text(steps.lines("set ", "if "))
@@ -90,12 +90,13 @@ def redis():
     urls = "redis://job@store redis://store:7001 redis://store:7011"
     steps = Steps.begin(f"fencegate init --name nightly --jobs job1,job2 {urls}", job)
     assert re.findall("Found (.*) at", steps.text) == ["Redis", "Redis with Sentinel", "a Redis Cluster"], steps.text
-    lock_down = steps.lines("KEY=", "printf", "redis-cli")
+    lock_down = steps.lines("")
     assert attempt(GATE, f"REDISCLI_AUTH=typo\n{lock_down}").returncode != 0
     steps.assert_open()
     without_password = f"unset REDISCLI_AUTH; LOCK_URL=redis://:{PASSWORD}@store:7000; {steps.verify}"
     assert "Redis refuses the login" in sh(JOB1, f"! ({without_password})")
-    sh(GATE, lock_down)
+    for _ in range(2):
+        sh(GATE, lock_down)
     steps.assert_closed()
     assert sh(JOB1, "redis-cli -h store GET a") == "job2\n"
 
@@ -107,7 +108,9 @@ class Steps:
         self.text = text
         parts = [re.findall(r"^    (.*)", part, re.MULTILINE) for part in re.split(r"\n\d\. ", self.text)]
         _, [self.serve], preparation, [self.hold], self.lock_down, [self.verify] = parts
-        self.preparation = "\n".join(preparation)
+        self.preparation = "".join(f"{line}\n" for line in preparation)
+        # The parts of the lock-down, as they are pasted.
+        self.blocks = re.findall(r"(?m)(?:^    .*\n)+", re.split(r"\n\d\. ", self.text)[4])
         file = self.serve.split()[-1]
         assert PASSWORD not in self.text + sh(GATE, f"cat {file}")
         assert "warning" not in sh(GATE, f"fencegate check -c {file} 2>&1")
@@ -140,9 +143,19 @@ class Steps:
             # The gate has no login to check where the URL has no user.
             assert place["checks"][-1]["result"] == "ok" or place["place"].startswith("http://"), place
 
+    def with_a_paused_holder(self, meanwhile=lambda: None):
+        """The first host's `hold` is paused, and the second takes over. Then the first job writes."""
+        late = "sh -c 'kill -STOP $PPID; echo $PPID > paused; until [ -e go ]; do sleep 0.1; done; touch goes; WHO=late ./job'"
+        paused = start(JOB1, shlex.join(["sh", "-c", self.hold.replace("-- ./job", f"--ttl 3s -- {late}")]))
+        until(JOB1, "test -s paused")
+        meanwhile()
+        sh(JOB2, f"WHO=next {self.hold}")
+        until(JOB1, "touch go && test -e goes && kill -CONT $(cat paused)")
+        assert paused.wait(PATIENCE) == 76
+
     def assert_closed(self):
         for host in [JOB1, JOB2]:
-            assert "fencegate hold" not in sh(host, f"WHO={host.name} {self.hold} 2>&1")
+            assert "fencegate hold" not in (said := sh(host, f"WHO={host.name} {self.hold} 2>&1")), said
         printed = sh(JOB2, f"{self.verify} 2>&1")
         assert printed.endswith("and so is a direct one with this login\n"), printed
         print(self.text, printed, sep="\n")

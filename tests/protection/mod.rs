@@ -5,9 +5,11 @@ mod addresses;
 mod direct;
 mod guard;
 mod guides;
+mod hosted;
 mod init;
-mod roles;
 mod moving_names;
+mod roles;
+mod second_job;
 mod strict;
 mod verify_http;
 mod verify_lock;
@@ -108,6 +110,20 @@ impl Verified {
 /// The `--via` for the folder or the bucket `orders`.
 fn orders(port: u16) -> String {
     format!("--via STORE=http://127.0.0.1:{port}/orders")
+}
+
+/// A scene that needs these programs from conda-forge.
+fn with_programs(programs: &[&str], script: &str, scene: &str) {
+    let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
+    match programs
+        .iter()
+        .find(|name| !folder.join(name).join("bin").exists())
+    {
+        Some(name) => skip(&format!(
+            "{name} is missing. `.ci/setup` installs it with micromamba"
+        )),
+        None => on_several_hosts(script, scene),
+    }
 }
 
 fn on_several_hosts(script: &str, scene: &str) {

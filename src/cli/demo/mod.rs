@@ -7,7 +7,6 @@
 
 mod http;
 mod output;
-mod process;
 mod setup;
 mod store;
 mod story;
@@ -26,8 +25,8 @@ pub use store::{StoreArgs, run as run_store};
 pub use worker::{WorkerArgs, run as run_worker};
 
 use super::failed::Failed;
+use super::process::{self, because};
 use output::{explain, heading, print};
-use process::because;
 use setup::{LEASE, Lock, Server, ask_store, start_gate, start_store};
 use story::{Story, WITH_GATE, WITHOUT_GATE};
 
@@ -61,7 +60,7 @@ async fn play_until_signal(args: &DemoArgs) -> Result<(), Failed> {
     ];
     let signals: Result<Vec<Signal>, _> = kinds.into_iter().map(signal).collect();
     let mut signals = signals.map_err(because("the demo can't listen for Ctrl-C"))?;
-    let folder = process::make_folder()?;
+    let folder = process::make_folder("demo")?;
     // The branch that loses is dropped, and with it all processes that it has started.
     let played = tokio::select! {
         played = play(args, &folder) => played,

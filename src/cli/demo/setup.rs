@@ -10,8 +10,8 @@ use tokio::process::{Child, ChildStdin, ChildStdout};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::http::Target;
-use super::process::{PATIENCE, because, start, start_logged, this_program, wait_for};
 use crate::cli::failed::Failed;
+use crate::cli::process::{PATIENCE, because, start, start_logged, this_program, wait_for};
 
 /// How long a lease lasts.
 pub const LEASE: Duration = Duration::from_secs(1);

@@ -15,9 +15,9 @@ use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpListener;
 
-use super::process::because;
 use crate::base::Buf;
 use crate::cli::failed::Failed;
+use crate::cli::process::because;
 use crate::net::{Duplex, Stream, task};
 
 /// Serve a folder over HTTP (what `fencegate demo` runs as its store)

@@ -12,10 +12,10 @@ use rustix::process::Signal;
 use tokio::time::Instant;
 
 use super::output::{heading, step};
-use super::process::signal;
 use super::setup::{Booking, LEASE, Lock, Worker, ask_store};
 use super::worker::balance;
 use crate::cli::failed::Failed;
+use crate::cli::process::signal;
 
 /// One act: the same two bookings, another way to lose one.
 pub struct Act {

@@ -10,10 +10,10 @@ use tokio::process::{Child, Command};
 
 use super::http::Target;
 use super::output::{explain, heading, print, step};
-use super::process::{because, signal, start_logged, this_program, wait_for};
 use super::setup::{ask_store, free_ports, write_file};
 use super::story::claim;
 use crate::cli::failed::Failed;
+use crate::cli::process::{because, signal, start_logged, this_program, wait_for};
 
 const REPORT: &str = "/nightly/report";
 

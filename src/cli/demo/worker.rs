@@ -15,7 +15,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
 
 use super::http::{Answer, Target, read_answer};
-use super::process::because;
+use crate::cli::process::because;
 
 /// Book one amount under the lock (what `fencegate demo` runs as its workers)
 #[derive(clap::Args, Debug)]

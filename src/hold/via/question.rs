@@ -10,6 +10,7 @@ use super::{Ports, tcp_greeting};
 use crate::clients::{ClientError, connect, http, in_time, mysql, postgres, redis, variable};
 use crate::endpoint::{Endpoint, Protocol};
 use crate::hold::DEFAULT_HEADER;
+use crate::hold::presented::Presented;
 use crate::hold::term::Term;
 use crate::net::{Stream, dial};
 use crate::report::{LoginKind, Refusal, Report};
@@ -65,6 +66,13 @@ impl OwnPort {
         let term = Term::awaited("fencegate".as_ref());
         // No request waits for the answer of an election.
         term.not_yet(u64::MAX - 1);
+        OwnPort::open(gate, &Arc::new(term), DEFAULT_HEADER)
+    }
+
+    /// Only for a gate whose marks end with it.
+    pub(crate) fn with_made_up_token(gate: &Endpoint, lock: Option<&str>) -> io::Result<OwnPort> {
+        let program = "fencegate-init".as_ref();
+        let term = Term::of(Presented::made_up(lock, program), program);
         OwnPort::open(gate, &Arc::new(term), DEFAULT_HEADER)
     }
 

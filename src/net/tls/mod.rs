@@ -217,9 +217,28 @@ impl ClientTls {
         ClientTls::load_like(Like::Curl, files, name)
     }
 
+    /// Takes each certificate of a private authority, as a database's own client does with `verify-ca`. The server still
+    /// gets the name.
+    pub(crate) fn load_for_any_name(files: ClientFiles, name: &str) -> Result<ClientTls, Unfit> {
+        let checked = match files.ca {
+            Some(_) => Checked::Origin,
+            None => Checked::OriginAndName,
+        };
+        ClientTls::load_checking(Like::Database, checked, files, name)
+    }
+
     pub(crate) fn load_like(like: Like, files: ClientFiles, name: &str) -> Result<ClientTls, Unfit> {
+        ClientTls::load_checking(like, Checked::OriginAndName, files, name)
+    }
+
+    fn load_checking(
+        like: Like,
+        checked: Checked,
+        files: ClientFiles,
+        name: &str,
+    ) -> Result<ClientTls, Unfit> {
         let name = server_name(name)?;
-        let check = move |contents: &Contents| Check::new(contents, like, Checked::OriginAndName);
+        let check = move |contents: &Contents| Check::new(contents, like, checked);
         let system = files
             .ca
             .is_none()

@@ -19,6 +19,7 @@ mod redirect;
 mod request;
 mod settings;
 mod side;
+mod site;
 mod spliced;
 
 use std::net::SocketAddr;

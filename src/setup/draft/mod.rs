@@ -1,6 +1,9 @@
 //! The configuration that `init` writes, while the stores add their parts. All its paths are absolute, so that it means
 //! the same from any folder.
 
+mod adding;
+mod edit;
+pub(crate) mod existing;
 mod service;
 mod steps;
 mod tls;
@@ -9,35 +12,68 @@ mod yaml;
 use std::collections::HashSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, UdpSocket};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
 
+pub(crate) use self::adding::Position;
+pub(crate) use self::edit::Change;
+use self::existing::{Existing, Owner};
 use self::steps::Steps;
-pub(crate) use self::steps::{LockStep, shell};
-pub(crate) use self::tls::GateTls;
+pub(crate) use self::steps::{LockStep, Proxy, Start, shell};
+use self::tls::GateTls;
 pub(crate) use self::yaml::{Yaml, yaml};
 use super::guard::{Pattern, TableName};
+use super::trial::Way;
+use crate::clients::aws::Source;
 use crate::endpoint::Endpoint;
 
 pub(crate) struct Draft {
     /// The configuration's path without its extension. The names of the other files begin with it.
     stem: String,
-    lock_name: Option<String>,
-    jobs: Vec<IpNet>,
+    pub wishes: Wishes,
     /// The address at which the jobs reach the gate.
     pub ip: IpAddr,
     pub tls: Option<GateTls>,
-    /// If there are any, the draft is for a service whose transactions send their own tokens.
-    pub guards: Vec<(TableName, Pattern)>,
+    pub existing: Existing,
+    /// The existing file has other stores of this job.
+    pub is_known_job: bool,
+    /// A new listener has the role of the wishes.
+    pub uses_role: bool,
     /// The ports and the names that are given out.
     taken: HashSet<String>,
     admin: Yaml,
     listeners: Vec<Yaml>,
+    /// Those of the existing listeners.
+    changes: Vec<Change>,
     resources: Vec<Resource>,
     /// Each file with its secret.
     pub secrets: Vec<(String, String)>,
+    /// What is to be tried before the file is written.
+    pub ways: Vec<Way>,
     pub steps: Steps,
+}
+
+/// The options of `init`.
+pub(crate) struct Wishes {
+    pub lock_name: Option<String>,
+    pub jobs: Vec<IpNet>,
+    /// The files with the gate's certificate and its key.
+    pub tls: Option<(PathBuf, PathBuf)>,
+    /// If there are any, the draft is for a service whose transactions send their own tokens.
+    pub guards: Vec<(TableName, Pattern)>,
+    /// `None` leaves the choice to what each store shows.
+    pub lock_down: Option<LockDown>,
+    /// Where the gate gets its own keys for S3.
+    pub role: Option<Source>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum LockDown {
+    /// Close the store to the job's account. This spares other applications, but needs an administrator's rights.
+    Account,
+    /// Let only the gate's address reach the store. The lock must then live elsewhere.
+    Network,
 }
 
 struct Resource {
@@ -46,40 +82,55 @@ struct Resource {
     server: Option<String>,
 }
 
-impl Draft {
-    pub fn new(output: &Path, lock_name: Option<String>, mut jobs: Vec<IpNet>) -> io::Result<Draft> {
-        let first = jobs
-            .iter()
-            .min_by_key(|jobs| (jobs.addr().is_loopback(), jobs.addr().is_ipv6()));
-        let ip = first
-            .and_then(|jobs| jobs.hosts().next())
-            .map(source_for)
-            .transpose();
-        let ip =
-            ip.map_err(|error| io::Error::other(format!("--jobs can't be reached from this host: {error}")))?;
-        let ip = ip.unwrap_or(Ipv4Addr::LOCALHOST.into());
-        // A job on this host connects from the listener's own address.
-        if jobs.is_empty() || jobs.iter().any(|jobs| jobs.addr().is_loopback()) {
-            jobs.push(ip.into());
+impl Wishes {
+    fn owner(&self) -> Owner {
+        match &self.lock_name {
+            _ if !self.guards.is_empty() => Owner::Service,
+            Some(lock) => Owner::Lock(lock.clone()),
+            None => Owner::Unnamed,
         }
-        jobs.sort_unstable();
-        jobs.dedup();
-        let mut draft = Draft {
+    }
+}
+
+impl Draft {
+    /// A draft of a new file.
+    pub fn new(output: &Path, wishes: Wishes) -> io::Result<Draft> {
+        let mut draft = Draft::empty(output, wishes)?;
+        draft.admin = draft.admin()?;
+        Ok(draft)
+    }
+
+    fn empty(output: &Path, mut wishes: Wishes) -> io::Result<Draft> {
+        let ip = address_for(&mut wishes.jobs)?;
+        let tls = wishes
+            .tls
+            .as_ref()
+            .map(|(cert, key)| GateTls::read(cert, key, ip));
+        let wrong = |error| io::Error::new(io::ErrorKind::InvalidInput, format!("--tls-cert: {error}"));
+        Ok(Draft {
             stem: whole_path(&output.with_extension(""))?,
-            lock_name,
-            jobs,
+            wishes,
             ip,
-            tls: None,
-            guards: Vec::new(),
+            tls: tls.transpose().map_err(wrong)?,
+            existing: Existing::default(),
+            is_known_job: false,
+            uses_role: false,
             taken: HashSet::new(),
             admin: Yaml::Absent,
             listeners: Vec::new(),
+            changes: Vec::new(),
             resources: Vec::new(),
             secrets: Vec::new(),
+            ways: Vec::new(),
             steps: Steps::default(),
-        };
-        draft.admin = draft.admin()?;
-        Ok(draft)
+        })
+    }
+
+    /// Whether a store is closed by its network. `is_hosted`: it shows that its users can't change its accounts or files.
+    pub fn locks_down_network(&self, is_hosted: bool) -> bool {
+        self.wishes
+            .lock_down
+            .map_or(is_hosted, |wish| wish == LockDown::Network)
     }
 
     /// Without a token, each user of this host could change marks.
@@ -96,7 +147,8 @@ impl Draft {
 
     /// Whether the store will take other hosts for this one.
     pub fn lends_address(&self) -> bool {
-        self.jobs
+        self.wishes
+            .jobs
             .iter()
             .any(|jobs| *jobs != self.ip.into() && !jobs.addr().is_loopback())
     }
@@ -112,7 +164,7 @@ impl Draft {
 
     /// The end of a lock-down that knows the gate by its address.
     pub fn warning_of_one_host(&self) -> &'static str {
-        match self.jobs.contains(&self.ip.into()) {
+        match self.wishes.jobs.contains(&self.ip.into()) {
             true => {
                 "\nThis can't stop a job on the gate's own host, which has the same address. Give the gate another host, and name the job's with --jobs."
             }
@@ -136,10 +188,14 @@ impl Draft {
         let start = yaml! {
             name: name,
             bind: bind.to_string(),
-            allow: yaml! { cidr: Vec::from_iter(self.jobs.iter().map(IpNet::to_string)) },
+            allow: yaml! { cidr: Vec::from_iter(self.wishes.jobs.iter().map(IpNet::to_string)) },
             tls: self.tls.as_ref().map(|tls| tls.keys.clone()),
         };
         self.listeners.push(start.and(keys));
+        self.address_for_jobs(bind)
+    }
+
+    fn address_for_jobs(&self, bind: SocketAddr) -> String {
         self.host_name()
             .map_or(bind.to_string(), |name| format!("{name}:{}", bind.port()))
     }
@@ -155,11 +211,17 @@ impl Draft {
         SocketAddr::new(ip, (port..u16::MAX).find(is_free).unwrap_or(port))
     }
 
-    /// Adds a `--via` that replaces this URL of the job.
-    pub fn via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) {
+    /// Adds a `--via` that replaces this URL of the job. Returns its URL.
+    pub fn via(&mut self, variable: &str, url: &Endpoint, listener: &str, user: &str) -> String {
         let variable = self.unique(variable);
-        let url = url.for_listener(listener, user, self.tls.is_some());
+        let url = self.url_at(listener, url, user);
         self.steps.vias.push(format!("{variable}={url}"));
+        url
+    }
+
+    /// The job's URL for the listener at this `HOST:PORT`.
+    pub fn url_at(&self, listener: &str, url: &Endpoint, user: &str) -> String {
+        url.for_listener(listener, user, self.tls.is_some())
     }
 
     /// A resource that the job's lock guards. A server keeps its first resource, also under another address, because a
@@ -195,22 +257,49 @@ impl Draft {
         Ok(path)
     }
 
-    pub fn configuration(&self) -> String {
-        let guard = |(number, resource): (u32, &Resource)| {
-            Some(
-                yaml! { name: format!("store-{number}"), lock: self.lock_name.as_deref()?, resource: &*resource.name },
-            )
+    /// The entries of `locks` for the new resources.
+    fn locks(&self) -> Vec<Yaml> {
+        let names = (1..).map(|number| format!("store-{number}"));
+        let names = names.filter(|name| !self.taken.contains(name));
+        let guard = |(resource, name): (&Resource, String)| {
+            Some(yaml! { name: name, lock: self.wishes.lock_name.as_deref()?, resource: &*resource.name })
         };
+        self.resources.iter().zip(names).filter_map(guard).collect()
+    }
+
+    /// The text of a new file.
+    pub fn configuration(&self) -> String {
         let store = yaml! { kind: "file", path: format!("{}.marks", self.stem) };
         let whole = yaml! {
             version: "1",
             store: store.commented("the highest tokens: never delete or restore it"),
             admin: self.admin.clone(),
-            locks: Vec::from_iter((1..).zip(&self.resources).filter_map(guard)),
+            locks: self.locks(),
             listeners: self.listeners.clone(),
         };
         whole.lines().join("\n") + "\n"
     }
+}
+
+/// The address at which these hosts reach this one. It completes the list.
+fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
+    let first = jobs
+        .iter()
+        .min_by_key(|jobs| (jobs.addr().is_loopback(), jobs.addr().is_ipv6()));
+    let ip = first
+        .and_then(|jobs| jobs.hosts().next())
+        .map(source_for)
+        .transpose();
+    let ip =
+        ip.map_err(|error| io::Error::other(format!("--jobs can't be reached from this host: {error}")))?;
+    let ip = ip.unwrap_or(Ipv4Addr::LOCALHOST.into());
+    // A job on this host connects from the listener's own address.
+    if jobs.is_empty() || jobs.iter().any(|jobs| jobs.addr().is_loopback()) {
+        jobs.push(ip.into());
+    }
+    jobs.sort_unstable();
+    jobs.dedup();
+    Ok(ip)
 }
 
 pub(crate) fn whole_path(path: &Path) -> io::Result<String> {

@@ -7,7 +7,7 @@ impl Draft {
     /// The keys of a database's rule that say what it fences. The gate's names in `source` begin with `prefix`.
     pub fn database_fence(&self, resource: &str, source: &'static str, prefix: &str) -> Yaml {
         let from_client = |word| yaml! {}.with(source, format!("{prefix}{word}"));
-        if self.guards.is_empty() {
+        if self.wishes.guards.is_empty() {
             return yaml! { resource: resource, token: from_client("token") };
         }
         yaml! {
@@ -23,7 +23,7 @@ impl Draft {
     pub fn install_guards(&mut self, product: &str, listener: &str, client: impl Fn(&str, &str) -> String) {
         let (host, port) = listener.rsplit_once(':').expect("a listener has a port");
         let client = client(host.trim_matches(['[', ']']), port);
-        for (table, pattern) in &self.guards {
+        for (table, pattern) in &self.wishes.guards {
             let words = [table.to_string(), pattern.to_string()];
             let end_of_options = if words.iter().any(|word| word.starts_with('-')) {
                 " --"
@@ -40,7 +40,7 @@ impl Draft {
     /// The guards come after the lock-down, because that renames the account under which MySQL runs a trigger.
     pub(super) fn steps_of_service(&self) -> String {
         let steps = &self.steps;
-        let guards = self.guards.iter().map(|(table, pattern)| {
+        let guards = self.wishes.guards.iter().map(|(table, pattern)| {
             let value = format!("{table}={pattern}");
             format!(
                 " --guard{}{}",
@@ -59,7 +59,7 @@ impl Draft {
              fencegate verify --strict --lock \"$LOCK_URL\" --name fencegate-verify{}{}{}",
             shell(&steps.vias.concat()),
             steps.lock_down.join("\n"),
-            steps.guards.join("\n"),
+            steps.guards.join(" &&\n"),
             options("--via", &steps.vias),
             options("--store", &steps.stores),
             String::from_iter(guards),

@@ -13,16 +13,38 @@ pub(crate) struct Steps {
     notes: Vec<String>,
     /// Each is `NAME=URL`.
     pub vias: Vec<String>,
+    /// The job must sign for the store's own name, so it takes the local port as its proxy.
+    pub proxy: Option<Proxy>,
     /// For `verify`.
     pub stores: Vec<String>,
     pub lock_down: Vec<String>,
     /// The commands that install the guards.
     pub(super) guards: Vec<String>,
     pub lock: Option<LockStep>,
+    /// The lock-down closes a whole server.
+    pub closes_server: bool,
     /// The job has no password for some store.
     pub is_anonymous: bool,
     /// The job has TLS to some store.
     pub has_tls: bool,
+}
+
+pub(crate) struct Proxy {
+    /// Each is `NAME=VALUE`.
+    pub variables: Vec<String>,
+    /// `HOST:PORT`, as the job names the store.
+    pub store: String,
+    pub gate: String,
+}
+
+/// What makes the gate use the file.
+pub(crate) enum Start {
+    Serve,
+    Reload,
+    /// The running gate has other values for these keys, and no reload can change them.
+    Restart(Vec<String>),
+    /// No gate answers for the changed file.
+    Unknown,
 }
 
 /// A place for the lock beside a store.
@@ -56,24 +78,44 @@ impl Draft {
         ));
     }
 
-    pub fn next_steps(&self, output: &Path) -> String {
+    /// `change` shows what `--add` has changed in the file.
+    pub fn next_steps(&self, output: &Path, change: Option<&str>, start: &Start) -> String {
         let steps = &self.steps;
         let file = shell(&output.to_string_lossy());
         let mut lines = Vec::from_iter(steps.found.iter().map(|found| format!("Found {found}.")));
-        lines.push(format!("Wrote {file}."));
+        lines.push(change.map_or(format!("Wrote {file}."), |change| {
+            format!("Changed {file}:\n{change}")
+        }));
         lines.extend(
             self.secrets
                 .iter()
                 .map(|(path, _)| format!("Wrote {path}, which only you can read.")),
         );
-        lines.push(format!("\nOnly {} can connect to the gate.", self.hosts()));
+        let listeners = if change.is_some() {
+            "this job's listeners"
+        } else {
+            "the gate"
+        };
+        lines.push(format!("\nOnly {} can connect to {listeners}.", self.hosts()));
         lines.extend(self.lends_address().then(|| LENT_ADDRESS.into()));
         lines.extend(steps.notes.clone());
         lines.extend(self.note_on_tls());
-        lines.push(format!(
-            "\n1. Start the gate on this host:\n    fencegate serve -c {file}"
-        ));
-        lines.push(match self.guards.is_empty() {
+        lines.push(match start {
+            Start::Serve => format!("\n1. Start the gate on this host:\n    fencegate serve -c {file}"),
+            Start::Unknown => format!(
+                "\n1. No gate of this file has answered. If one runs, let it read the file with `fencegate reload`. Otherwise start it:\n    \
+                 fencegate serve -c {file}"
+            ),
+            Start::Reload => format!(
+                "\n1. Let the running gate read the file. It needs no restart, and the marks stay:\n    fencegate reload -c {file}"
+            ),
+            Start::Restart(keys) => format!(
+                "\n1. The gate needs a restart, because it runs with another value for {}. Stop it, and start it again:\n    \
+                 fencegate serve -c {file}",
+                keys.join(", ")
+            ),
+        });
+        lines.push(match self.wishes.guards.is_empty() {
             true => self.steps_of_job(),
             false => self.steps_of_service(),
         });
@@ -83,16 +125,37 @@ impl Draft {
     fn steps_of_job(&self) -> String {
         let steps = &self.steps;
         let (lock, preparation) = match &steps.lock {
-            Some(lock) => (shell(&lock.url), &*lock.preparation),
-            None => ("\"$LOCK_URL\"".into(), CHOOSE_LOCK),
+            _ if self.is_known_job => (LOCK_VARIABLE.into(), KEEP_LOCK.into()),
+            Some(lock) => (shell(&lock.url), lock.preparation.clone()),
+            None => (LOCK_VARIABLE.into(), CHOOSE_LOCK.to_owned()),
         };
-        let name = self.lock_name.as_deref().unwrap_or("job");
+        let elsewhere = match steps.closes_server && lock == LOCK_VARIABLE {
+            true => LOCK_ELSEWHERE,
+            false => "",
+        };
+        let name = self.wishes.lock_name.as_deref().unwrap_or("job");
         let common = format!("--lock {lock} --name {name}{}", options("--via", &steps.vias));
+        let (variables, for_hold, for_verify) = match &steps.proxy {
+            Some(Proxy {
+                variables,
+                store,
+                gate,
+            }) => (
+                String::from_iter(variables.iter().map(|variable| shell(variable) + " ")),
+                options("--via", &[format!("http_proxy={gate}")]),
+                options("--catch", &[format!("{store}={gate}")]),
+            ),
+            None => Default::default(),
+        };
+        let advice = match self.is_known_job {
+            true => "Keep the --via that it has for its other stores, and give each its own variable",
+            false => "It must take its addresses from the variables of --via",
+        };
         format!(
-            "\n2. {preparation}\n\
-             \n3. Run the job, on each of its hosts. It must take its addresses from the variables of --via:\n    fencegate hold --strict {common} -- ./job\n\
-             \n4. Lock down, so that the job can't write past the gate.\n{}\n\
-             \n5. See that it holds. On a host of the job, with the job's passwords:\n    fencegate verify --strict {common}{}{}",
+            "\n2. {preparation}{elsewhere}\n\
+             \n3. Run the job, on each of its hosts. {advice}:\n    {variables}fencegate hold --strict {common}{for_hold} -- ./job\n\
+             \n4. Lock down, so that the job can't write past the gate. docs/lock-down.md has the way back.\n{}\n\
+             \n5. See that it holds. On a host of the job, with the job's passwords:\n    fencegate verify --strict {common}{for_verify}{}{}",
             steps.lock_down.join("\n"),
             options("--store", &steps.stores),
             if steps.is_anonymous { " --anonymous" } else { "" },
@@ -110,8 +173,20 @@ impl Draft {
             false => "The listeners have no TLS",
         };
         self.lends_address().then(|| {
-            format!("{loss}. For TLS, remove the written files before step 1, and run init again with --tls-cert FILE --tls-key FILE.")
+            format!(
+                "{loss}. For TLS, {}.",
+                self.run_again("--tls-cert FILE --tls-key FILE")
+            )
         })
+    }
+
+    /// How to get a draft with other options.
+    pub fn run_again(&self, options: &str) -> String {
+        let undo = match self.existing.listeners.is_empty() {
+            true => "remove the written files",
+            false => "undo the change",
+        };
+        format!("{undo} before step 1, and run init again with {options}")
     }
 }
 
@@ -137,3 +212,7 @@ const LENT_ADDRESS: &str =
     "The stores see this host's address in place of theirs, so give it no right by address that they lack.";
 const CHOOSE_LOCK: &str = "Set LOCK_URL to a lock service that the job reaches directly: etcd://HOST:2379, kubernetes://NAMESPACE, \
     zookeeper://HOST:2181, postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, or redis://HOST on another server than the job's data.";
+const LOCK_VARIABLE: &str = "\"$LOCK_URL\"";
+const KEEP_LOCK: &str = "Set LOCK_URL to the --lock that the job has now. The tokens of another lock service can't be compared with its marks.";
+const LOCK_ELSEWHERE: &str =
+    " Step 4 closes a whole server to the job, so the lock can't live there, not even in another database.";

@@ -71,6 +71,36 @@ impl Yaml {
         lines
     }
 
+    /// One line that can stand between brackets.
+    pub(super) fn without_comments(&self) -> String {
+        self.bare().inline()
+    }
+
+    fn bare(&self) -> Yaml {
+        match self {
+            Yaml::List(entries) => Yaml::List(entries.iter().map(Yaml::bare).collect()),
+            Yaml::Map(entries) => {
+                Yaml::Map(entries.iter().map(|(key, value)| (*key, value.bare())).collect())
+            }
+            Yaml::Commented(value, _) => value.bare(),
+            Yaml::Text(_) | Yaml::Absent => self.clone(),
+        }
+    }
+
+    /// What the gate reads from the lines, before it replaces variables.
+    pub(super) fn as_written(&self) -> serde_json::Value {
+        match self {
+            Yaml::Text(text) => text.replace("${", "$${").into(),
+            Yaml::List(entries) => entries.iter().map(Yaml::as_written).collect(),
+            Yaml::Map(entries) => entries
+                .iter()
+                .map(|(key, value)| (*key, value.as_written()))
+                .collect(),
+            Yaml::Commented(value, _) => value.as_written(),
+            Yaml::Absent => serde_json::Value::Null,
+        }
+    }
+
     fn suits_one_line(&self) -> bool {
         let may_be_inside = |value: &Yaml| !matches!(value, Yaml::Commented(..)) && value.suits_one_line();
         match self {

@@ -1,10 +1,12 @@
 //! The checks, keys and lock-downs that the drafts of several stores have.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
 use tokio::net::lookup_host;
 
+use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
 use crate::hold::{NoReport, Question};
 use crate::setup::draft::{Draft, Yaml, source_for, whole_path, yaml};
@@ -25,10 +27,21 @@ pub(super) async fn check_store(url: &Endpoint, name: &str) -> io::Result<()> {
             Err(io::Error::other("this is a gate; name the store behind it"))
         }
         Err(NoReport::Unreachable { cause, .. }) => Err(io::Error::other(format!(
-            "the store at {} can't be reached: {cause}",
-            url.host()
+            "the store at {} can't be reached: {cause}{}",
+            url.host(),
+            cure_for_tls(url, &cause)
         ))),
         Err(NoReport::NoGate) => Ok(()),
+    }
+}
+
+/// A hosted database may have a certificate for no host, which its own client takes with `verify-ca`.
+fn cure_for_tls(url: &Endpoint, error: &ClientError) -> String {
+    match (url.check_without_name(), error) {
+        (Some(options), ClientError::Tls(_)) if url.authority().is_some() && !url.waives_name() => format!(
+            ". If the certificate names no host, and its authority signs only for this server, write {options} in the URL"
+        ),
+        _ => String::new(),
     }
 }
 
@@ -50,17 +63,29 @@ pub(super) async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
     )
 }
 
-/// A lock-down that leaves this `HOST:PORT` open only to these addresses.
-pub(super) fn firewall(address: &str, allowed: &[IpAddr]) -> String {
-    let port = address.rsplit(':').next().unwrap_or_default();
-    let accept = |ip: &IpAddr| {
-        let family = if ip.is_ipv6() { "ip6" } else { "ip" };
-        format!("tcp dport {port} {family} saddr {ip} accept; ")
-    };
+/// A lock-down that leaves these servers open only to these addresses. `servers` has `HOST:PORT`, or several with commas.
+/// One call of `nft` changes all or nothing, and each port has a chain that a second run replaces.
+pub(super) fn firewall(servers: &str, allowed: &[IpAddr]) -> String {
+    let ports = BTreeSet::from_iter(servers.split(',').filter_map(|server| server.rsplit(':').next()));
+    let mut commands = vec!["add table inet fencegate".to_owned()];
+    for port in ports {
+        let chain = format!("inet fencegate port_{port}");
+        commands.push(format!(
+            "add chain {chain} {{ type filter hook input priority -1; }}; flush chain {chain}"
+        ));
+        commands.extend(allowed.iter().map(|ip| {
+            let family = if ip.is_ipv6() { "ip6" } else { "ip" };
+            format!("add rule {chain} tcp dport {port} {family} saddr {ip} accept")
+        }));
+        commands.push(format!("add rule {chain} tcp dport {port} reject with tcp reset"));
+    }
     format!(
-        "{address}: on the store's host, shut out all but the gate, also readers and other applications. Keep the table in /etc/nftables.conf:\n    \
-         nft 'table inet fencegate {{ chain input {{ type filter hook input priority -1; {}tcp dport {port} reject with tcp reset; }}; }}'",
-        allowed.iter().map(accept).collect::<String>()
+        "{servers}: shut out all but the gate, also readers, other applications and their locks. At a hosted store, take the job's \
+         hosts out of its security group, authorized networks or IP allow list, and put in {}. Behind NAT, that is the gate's public \
+         address, which the job must not share. On each host of a store of your own, run this, and keep the table in /etc/nftables.conf:\n    \
+         nft '{}'",
+        Vec::from_iter(allowed.iter().map(IpAddr::to_string)).join(", "),
+        commands.join("; ")
     )
 }
 

@@ -7,11 +7,14 @@ use hyper::Response;
 
 use super::drafting::check_store;
 use crate::base::percent::encoded_path;
-use crate::clients::connect;
-use crate::clients::http::{Head, Login, field, is_of_s3};
+use crate::clients::http::{Head, Login, field, is_of_s3, refusal_in, s3_code};
+use crate::clients::{ClientError, connect};
 use crate::endpoint::Endpoint;
-use crate::hold::DEFAULT_HEADER;
+use crate::hold::{DEFAULT_HEADER, OwnPort};
+use crate::net::Stream;
+use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, Yaml, yaml};
+use crate::setup::trial::{Answers, Way};
 
 pub(super) struct Location<'u> {
     pub url: &'u Endpoint,
@@ -26,11 +29,70 @@ pub(super) struct Location<'u> {
 pub(super) async fn look<'u>(urls: &[&'u Endpoint]) -> io::Result<(Vec<Location<'u>>, Vec<Location<'u>>)> {
     let mut places = Vec::new();
     for url in urls {
-        let given = url.login();
-        check_store(url, &(encoded_path(&given.place) + "/")).await?;
+        check_store(url, &(encoded_path(&url.login().place) + "/")).await?;
+        places.push(Location::of(url).await?);
+    }
+    Ok(places.into_iter().partition(|place| is_of_s3(&place.anonymous)))
+}
+
+/// The listeners that the file has for this job at this server. It is an error if the file has one of the places.
+pub(super) async fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io::Result<Vec<Listener>> {
+    let url = places[0].url;
+    let mut listeners = draft.existing.at(url.protocol, &[url.address()], None).await;
+    for listener in &listeners {
+        for Location { path, .. } in places {
+            let what = format!("/{path}, or data in it");
+            match listener.fenced().find(|rule| rule.may_reach(path)) {
+                Some(rule) if draft.owns(&rule.owner) => return Err(listener.has_already(rule, &what)),
+                Some(rule) => return Err(listener.shared(rule, &what, "Give each job a folder of its own")),
+                None => {}
+            }
+        }
+    }
+    let has_name = |listener: &Listener| {
+        let own = listener.upstream["url"]
+            .as_str()
+            .and_then(|own| Endpoint::read(own).ok());
+        own.is_some_and(|own| own.address() == url.address() && own.family() == url.family())
+    };
+    listeners.retain(|listener| draft.has_alone(listener) && has_name(listener));
+    Ok(listeners)
+}
+
+/// A read of a file that doesn't exist, and for WebDAV a look at the folder.
+pub(super) async fn read_both_ways(way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+    let place = Location::of(&way.store).await?;
+    let local = format!("127.0.0.1:{}", port.number);
+    let requests = [("GET", MISSING_FILE), ("PROPFIND", "")];
+    let (mut direct, mut through) = (Vec::new(), Vec::new());
+    for (method, file) in &requests[..if is_of_s3(&place.anonymous) { 1 } else { 2 }] {
+        direct.push(in_short(&place.ask(&place.login, method, file).await?));
+        let host = way.host.as_deref().unwrap_or(&local);
+        let answer = place
+            .send(port.connect().await?, host, &place.login, method, file)
+            .await?;
+        if let Some(refusal) = refusal_in(&answer) {
+            return Err(ClientError::Refused(refusal));
+        }
+        through.push(in_short(&answer));
+    }
+    Ok(Answers {
+        direct: vec![direct.join(", ")],
+        through: through.join(", "),
+    })
+}
+
+/// The status, and the code of an error of S3.
+pub(super) fn in_short(answer: &Response<Bytes>) -> String {
+    let code = s3_code(answer).map(|code| format!(" ({code})"));
+    format!("{}{}", answer.status(), code.unwrap_or_default())
+}
+
+impl<'u> Location<'u> {
+    async fn of(url: &'u Endpoint) -> io::Result<Location<'u>> {
         let mut place = Location {
             url,
-            path: given.place,
+            path: url.login().place,
             anonymous: Response::default(),
             login: Login::Anonymous,
         };
@@ -42,21 +104,36 @@ pub(super) async fn look<'u>(urls: &[&'u Endpoint]) -> io::Result<(Vec<Location<
             let signed = place.read(&place.login).await?;
             place.login.learn_region(&signed);
         }
-        places.push(place);
+        Ok(place)
     }
-    Ok(places.into_iter().partition(|place| is_of_s3(&place.anonymous)))
-}
 
-impl Location<'_> {
     /// A file that doesn't exist has a short answer, and in S3 one that nothing else has.
     pub(super) async fn read(&self, login: &Login) -> io::Result<Response<Bytes>> {
-        self.ask(login, "GET", "fencegate-init").await
+        self.ask(login, "GET", MISSING_FILE).await
+    }
+
+    /// The job's read with this `Host`.
+    pub(super) async fn read_as(&self, host: &str) -> io::Result<Response<Bytes>> {
+        self.send(connect(self.url).await?, host, &self.login, "GET", MISSING_FILE)
+            .await
     }
 
     pub(super) async fn ask(&self, login: &Login, method: &str, file: &str) -> io::Result<Response<Bytes>> {
+        self.send(connect(self.url).await?, self.url.host(), login, method, file)
+            .await
+    }
+
+    async fn send(
+        &self,
+        stream: Stream,
+        host: &str,
+        login: &Login,
+        method: &str,
+        file: &str,
+    ) -> io::Result<Response<Bytes>> {
         let head = Head {
             method,
-            host: self.url.host(),
+            host,
             target: &format!("{}/{file}", encoded_path(&self.path)),
             fields: if method == "PROPFIND" {
                 &[("depth", "0")]
@@ -64,7 +141,17 @@ impl Location<'_> {
                 &[]
             },
         };
-        login.ask(connect(self.url).await?, head, b"").await
+        login.ask(stream, head, b"").await
+    }
+
+    /// For the trial. `host` is what the job has in `Host`, if that is not the local port.
+    pub(super) fn way(&self, listener: &str, via: &str, host: Option<String>) -> Way {
+        Way {
+            listener: listener.into(),
+            via: via.into(),
+            store: self.url.clone(),
+            host,
+        }
     }
 
     pub(super) fn server(&self) -> &str {
@@ -94,3 +181,5 @@ impl Location<'_> {
 pub(super) fn fence(draft: &mut Draft, listener: &str, pattern: &str) -> Yaml {
     yaml! { resource: draft.resource(format!("{listener}/{pattern}"), None), token: yaml! { header: DEFAULT_HEADER } }
 }
+
+const MISSING_FILE: &str = "fencegate-init";

@@ -22,9 +22,10 @@ use super::draft::Draft;
 use super::outcome::Outcome;
 use super::place::{Gate, Place};
 use super::probe::{Probe, Verdict};
+use super::trial::{Answers, Way};
 use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login, Protocol};
-use crate::hold::Token;
+use crate::hold::{OwnPort, Token};
 use crate::report::Proof;
 
 /// The kind of store at this URL, or behind this gate.
@@ -50,6 +51,9 @@ pub(super) trait Store {
 
     /// Inspects one server, and adds its listener, its rules and its lock-down to the draft. It only reads.
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>;
+
+    /// Makes the same read directly, and through the port. The answers should tell this store from others.
+    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError>;
 
     /// Tries a harmless write without a gate.
     async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError>;

@@ -56,6 +56,11 @@ impl Template {
         })
     }
 
+    /// Whether the request's host is a part of the name.
+    pub(crate) fn has_host(&self) -> bool {
+        self.parts.iter().any(|part| matches!(part, Part::Host))
+    }
+
     /// The template as written.
     #[must_use]
     pub fn as_str(&self) -> &str {

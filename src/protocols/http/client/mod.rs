@@ -371,6 +371,10 @@ impl<'a, S: ClientSide> Client<'a, S> {
             settings.keys.forwarded.then_some(&forwarded),
             facts.upgrade,
         );
+        if let Some(site) = settings.site().filter(|_| !facts.claims) {
+            let named = site.name_in(outbox.end(), head.host);
+            named.map_err(|answer| refuse(answer, rule))?;
+        }
         drop(head);
         let mut chunks = None;
         if let Some(credentials) = settings.credentials().filter(|_| report.is_none()) {

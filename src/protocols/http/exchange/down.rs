@@ -146,6 +146,8 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     /// Passes an interim answer on, or begins the final one.
     fn take_head(&mut self, head: &[u8]) -> Result<(), &'static str> {
         let facts = self.about.facts;
+        let renamed = self.gate.settings.site().and_then(|site| site.without_name(head));
+        let head = renamed.as_deref().unwrap_or(head);
         let mut storage = HeaderStorage::new();
         let method = if facts.head_only { "HEAD" } else { "GET" };
         let mut head =

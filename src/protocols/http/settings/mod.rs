@@ -9,9 +9,10 @@ use std::sync::Arc;
 
 pub use self::rule::RuleKeys;
 use self::s3::S3Keys;
-use self::words::{Method, Status};
+use self::words::{Method, SiteName, Status};
 use super::answer::Answer;
 use super::credentials::{CredentialKeys, Login, is_credential_field};
+use super::site::Site;
 use crate::config::{
     Choice, Configured, Count, Credentials, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys, Optional,
     Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules, settle_after,
@@ -32,6 +33,16 @@ impl Settings {
     /// The credentials with which the gate logs in for its clients.
     pub(super) fn credentials(&self) -> Option<&Credentials<Login>> {
         self.keys.upstream.credentials.as_ref()
+    }
+
+    /// The site that the backend is asked for, if the client doesn't choose it.
+    pub(super) fn site(&self) -> Option<Site<'_>> {
+        let upstream = &self.keys.upstream;
+        Some(Site {
+            host: upstream.host.as_deref()?,
+            has_tls: upstream.url.scheme == "https",
+            is_signed: self.keys.s3.is_some(),
+        })
     }
 
     /// Puts the claims of a request into the scratch. `keys` are those of a `DeleteObjects`, once they are read.
@@ -116,6 +127,10 @@ section! {
     pub struct HttpUpstreamKeys = "an upstream" {
         /// The backend's address: http://HOST:PORT, https://HOST:PORT or unix:/PATH.
         url: HttpUrl => "http://127.0.0.1:9000",
+        /// The Host field that the backend gets, for a server with several sites. fencegate also translates the
+        /// URLs in fields such as Destination and Location. If left out, the backend gets the client's Host field.
+        /// With s3, a signature covers that field, so fencegate refuses a request that has another one.
+        host: Optional<SiteName> => "files.example.com",
         /// How long the backend may take for the head of its answer after it has got the whole request, and
         /// how long it may pause afterwards.
         response_timeout: Positive = "60s",
@@ -224,6 +239,7 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
             .for_each(|rule| rule.terms.lends_credentials = true);
     }
     s3::check_hosts(reader, &keys, &rules);
+    check_site(reader, &keys, &rules);
     warn_of_rules(reader, &keys, &rules);
     rule::warn_of_reach(reader, (read, &rules), &keys.safe_methods, keys.unmatched.writes);
     let safe_methods = keys.safe_methods.iter().map(|method| method.value.clone());
@@ -245,6 +261,24 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
             keys,
         },
     })
+}
+
+/// With `upstream.host`, all of a client's names for the gate lead to the same data.
+fn check_site(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
+    if keys.upstream.host.is_none() {
+        return;
+    }
+    let depends_on_host = |rule: &Rule| {
+        !rule.conditions.hosts.is_empty() || rule.fences.iter().any(|fence| fence.resource.has_host())
+    };
+    let message = if keys.s3.is_some() && keys.upstream.credentials.is_some() {
+        "is for clients that keep their own signature; if the gate signs, use credentials.s3.host"
+    } else if rules.iter().any(depends_on_host) {
+        "leads each host name to the same data, so no rule may depend on the host; give each site its own listener"
+    } else {
+        return;
+    };
+    reader.problem_at_key(&keys.upstream.places, "host", message);
 }
 
 fn check_safe_methods(reader: &mut Reader, keys: &HttpKeys) {

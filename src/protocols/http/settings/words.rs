@@ -13,6 +13,8 @@ scalars! {
     PathPattern(Pattern): "a path as \"/{bucket}/{*key}\"", "paths", Form::Text, Pattern::parse;
     /// The hosts that a rule takes.
     Host(HostPattern): "a host name", "host names", Form::Text, HostPattern::parse;
+    /// The value of a Host field.
+    SiteName(Box<str>): "a host name", "host names", Form::Text, site_name;
     /// The values of a field that a rule takes.
     TextPattern(ValuePattern): "a value", "values", Form::Text, ValuePattern::parse;
     /// The name of a header field that carries a token.
@@ -44,6 +46,14 @@ impl Kind for OptionalPathField {
 
     fn left_out() -> Option<Box<str>> {
         Some(Box::default())
+    }
+}
+
+fn site_name(text: &str) -> Result<Box<str>, String> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.:[]".contains(&byte);
+    match crate::base::url::Host::read(text) {
+        Some(host) if !host.name.is_empty() && text.bytes().all(is_plain) => Ok(text.into()),
+        _ => Err("write NAME or NAME:PORT, without a scheme and a path".into()),
     }
 }
 

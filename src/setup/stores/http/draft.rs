@@ -4,43 +4,77 @@
 use std::io;
 use std::net::IpAddr;
 
+use hyper::Response;
+use memchr::memmem::find;
+
 use super::login;
 use crate::clients::http::field;
-use crate::setup::draft::{Draft, Yaml, yaml};
+use crate::setup::draft::{Draft, Position, Yaml, yaml};
 use crate::setup::stores::drafting::{firewall, source_for_store, upstream_tls};
-use crate::setup::stores::location::{Location, fence};
+use crate::setup::stores::location::{Location, fence, own_listeners};
 
 /// The folders have the same server.
 pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result<()> {
     let Some(Location { url, .. }) = folders.first() else {
         return Ok(());
     };
+    let own = own_listeners(draft, folders).await?;
+    let (name, listener) = match own.iter().find(|listener| login::is_taken_by(listener, folders)) {
+        Some(listener) => {
+            let rules = all_rules(draft, &listener.name, folders);
+            (
+                listener.name.clone(),
+                draft.extend(listener, rules, Position::Last),
+            )
+        }
+        None => add_listener(draft, folders).await?,
+    };
+    let gate = source_for_store(url).await?;
+    for folder in folders {
+        let user = folder.url.login().user.unwrap_or_default();
+        let lock_down = match draft.locks_down_network(false) {
+            true => firewall(&url.address(), &[gate]),
+            false => folder.lock_down(gate),
+        };
+        let via = draft.via("STORE_URL", folder.url, &listener, &user);
+        draft.ways.push(folder.way(&name, &via, None));
+        let found = folder.describe(draft).await?;
+        draft.steps.found.push(found);
+        draft
+            .steps
+            .stores
+            .push(folder.url.for_job(&user, folder.path_or("FOLDER")));
+        draft
+            .steps
+            .lock_down
+            .push(lock_down + draft.warning_of_one_host());
+    }
+    draft.steps.lock_down.dedup();
+    Ok(())
+}
+
+/// Returns its name, and its address for the jobs.
+async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result<(String, String)> {
+    let url = folders[0].url;
     let name = draft.unique("files");
     let commit_point = Yaml::from("first_byte")
         .commented("a store may keep half an upload. Without this line, verify finds out");
     // A store that asks this host for no login may trust its address, also for other folders.
     let keeps_reads_inside =
         draft.lends_address() && folders.iter().any(|folder| folder.anonymous.status() != 401);
+    let upstream = yaml! {
+        url: url.for_upstream(""),
+        // Another name could choose another site, and an empty one answers alike.
+        host: url.host(),
+        tls: upstream_tls(draft, url)?,
+        commit_point: commit_point,
+    };
     let keys = yaml! {
         clients: login::clients(draft, &name, folders).await?,
-        upstream: yaml! { url: url.for_upstream(""), tls: upstream_tls(draft, url)?, commit_point: commit_point },
+        upstream: upstream,
         unmatched: keeps_reads_inside.then(|| yaml! { reads: "deny" }),
-        rules: Vec::from_iter(folders.iter().flat_map(|folder| rules(draft, &name, &folder.path))),
+        rules: all_rules(draft, &name, folders),
     };
-    let listener = draft.listener(&name, 8080, keys);
-    let gate = source_for_store(url).await?;
-    for folder in folders {
-        let user = folder.url.login().user.unwrap_or_default();
-        let lock_down = folder.lock_down(gate) + draft.warning_of_one_host();
-        draft.via("STORE_URL", folder.url, &listener, &user);
-        draft.steps.found.push(folder.describe().await?);
-        draft
-            .steps
-            .stores
-            .push(folder.url.for_job(&user, folder.path_or("FOLDER")));
-        draft.steps.lock_down.push(lock_down);
-    }
-    draft.steps.lock_down.dedup();
     draft.steps.note(format!(
         "{}: the gate refuses {} outside the named folders, and a MOVE or COPY between two of them.",
         url.address(),
@@ -50,7 +84,15 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
             "writes"
         }
     ));
-    Ok(())
+    let address = draft.listener(&name, 8080, keys);
+    Ok((name, address))
+}
+
+fn all_rules(draft: &mut Draft, listener: &str, folders: &[Location<'_>]) -> Vec<Yaml> {
+    let each = folders
+        .iter()
+        .flat_map(|folder| rules(draft, listener, &folder.path));
+    each.collect()
 }
 
 fn rules(draft: &mut Draft, listener: &str, path: &str) -> [Yaml; 3] {
@@ -74,9 +116,21 @@ fn rules(draft: &mut Draft, listener: &str, path: &str) -> [Yaml; 3] {
 }
 
 impl Location<'_> {
-    async fn describe(&self) -> io::Result<String> {
+    async fn describe(&self, draft: &mut Draft) -> io::Result<String> {
         let is_dav = field(&self.ask(&self.login, "OPTIONS", "").await?, "dav").is_some();
-        let is_missing = is_dav && self.ask(&self.login, "PROPFIND", "").await?.status() == 404;
+        let listing = match is_dav {
+            true => self.ask(&self.login, "PROPFIND", "").await?,
+            false => Response::default(),
+        };
+        let is_missing = listing.status() == 404;
+        if listing.status() == 207
+            && find(listing.body(), format!("://{}/", self.url.host()).as_bytes()).is_some()
+        {
+            draft.steps.note(format!(
+                "{}: listings have whole URLs of the store. A client that follows them goes past the gate, and needs --catch.",
+                self.url.address()
+            ));
+        }
         Ok(format!(
             "{} at {}, with {}{}",
             if is_dav { "WebDAV" } else { "an HTTP store" },
@@ -92,10 +146,11 @@ impl Location<'_> {
 
     fn lock_down(&self, gate: IpAddr) -> String {
         let folder = format!("/{}/", self.path).replace("//", "/");
+        let site = self.url.server_name();
         match self.server().split('/').next() {
             // `limit_except` would turn off checks of the location, such as an `if`. These lines can only refuse.
             Some("nginx") => format!(
-                r#"nginx: add this at the top of the server block, and reload:
+                r#"nginx: add this at the top of the server block of {site}, and reload:
     set $fencegate "$request_method $remote_addr $uri/";
     if ($fencegate ~ "^(?!GET |HEAD |OPTIONS |PROPFIND )\S+ (?!\Q{gate}\E )\S+ \Q{folder}\E") {{ return 403; }}"#
             ),

@@ -5,6 +5,7 @@ use std::io;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 
 use crate::clients::http::{Login, PASSWORD};
+use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, Yaml, yaml};
 use crate::setup::stores::location::Location;
 
@@ -38,6 +39,23 @@ pub(super) async fn clients(
         })
     };
     logins.into_iter().map(client).collect()
+}
+
+/// Whether a listener of the file asks the right site, and takes the logins of these folders.
+pub(super) fn is_taken_by(listener: &Listener, folders: &[Location<'_>]) -> bool {
+    let clients = listener.clients.as_array().map(Vec::as_slice).unwrap_or_default();
+    let is_taken = |folder: &Location<'_>| match &folder.login {
+        Login::Password { user, password } => clients.iter().any(|client| {
+            let file = client["basic"]["password_file"]
+                .as_str()
+                .or(client["bearer"]["token_file"].as_str());
+            let known = file.and_then(|file| std::fs::read_to_string(file).ok());
+            client["basic"]["username"].as_str() == user.as_deref()
+                && known.is_some_and(|known| known.trim() == password)
+        }),
+        Login::Anonymous | Login::S3(_) => clients.is_empty(),
+    };
+    listener.upstream["host"] == folders[0].url.host() && folders.iter().all(is_taken)
 }
 
 /// Why the gate can't check the login for this folder.

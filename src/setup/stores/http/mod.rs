@@ -16,11 +16,12 @@ use super::{Created, Data, Profile, Reception, Scratch, Store, Stranger, locatio
 use crate::clients::http::{Head, Login};
 use crate::clients::{ClientError, Rejection, connect};
 use crate::endpoint::Endpoint;
-use crate::hold::Token;
+use crate::hold::{OwnPort, Token};
 use crate::setup::draft::Draft;
 use crate::setup::outcome::Outcome;
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
+use crate::setup::trial::{Answers, Way};
 
 pub(super) struct Http;
 
@@ -37,6 +38,10 @@ impl Store for Http {
         let (buckets, folders) = location::look(urls).await?;
         s3::add(draft, &buckets).await?;
         draft::add(draft, &folders).await
+    }
+
+    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+        location::read_both_ways(way, port).await
     }
 
     async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {

@@ -53,6 +53,7 @@ fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
     }
     Ok(mysql::tls(authorities, pair.or_else(filed_pair), None)
         .with_disable_built_in_roots(false)
+        .with_danger_skip_domain_validation(mode == Mode::VerifyCa)
         .with_danger_accept_invalid_certs(mode == Mode::Require))
 }
 
@@ -100,7 +101,7 @@ fn judge(probe: &Probe<'_>, login: &Opts, error: &Error) -> Verdict {
 
 /// `None` if this line of `SHOW GRANTS` allows no write in the database. The end of a line is never shown,
 /// because it may have the hash of a password.
-fn judge_grant(line: &str, database: &str) -> Option<Verdict> {
+pub(super) fn judge_grant(line: &str, database: &str) -> Option<Verdict> {
     let (grant, _user) = line.strip_prefix("GRANT ")?.split_once(" TO ")?;
     let unclear = Verdict::Unknown(format!(
         "the user can log in and has the grant {grant}, which may allow writes"

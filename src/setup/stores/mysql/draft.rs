@@ -2,58 +2,130 @@
 
 use std::io;
 
-use super::Mysql;
+use super::direct::judge_grant;
+use super::{Mysql, lock_down};
 use crate::endpoint::Endpoint;
-use crate::setup::draft::{Draft, shell, yaml};
+use crate::setup::draft::{Draft, Position, Yaml, shell, yaml};
+use crate::setup::probe::Verdict;
 use crate::setup::stores::drafting::{source_for_store, takes_any_password};
-use crate::setup::stores::sql::Account;
+use crate::setup::stores::sql::{Account, Neighbours};
 
 /// What the server says about a login from this host. Without a login, these are the usual values.
-struct Facts {
+pub(super) struct Facts {
     product: Option<String>,
     /// It tells servers apart.
     server: Option<String>,
     /// This host, as the server sees it.
-    gate: String,
+    pub gate: String,
     /// The pattern for the account's hosts.
-    hosts: String,
+    pub hosts: String,
 }
 
 /// The URLs have the same server.
 pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
     let accounts = Account::all_of(&Mysql, draft, urls, &["information_schema"]).await?;
+    let neighbours = Neighbours::of(draft, &accounts).await?;
     let mut facts = Vec::new();
     for account in &accounts {
-        facts.push(Facts::of(draft, account).await?);
+        facts.push(Facts::of(draft, account, &neighbours).await?);
+        refuse_grants_for(draft, account, &neighbours.databases).await?;
     }
     let first = &accounts[0];
-    let name = draft.unique("mysql");
-    let resource = draft.resource(format!("{name}/{}", first.databases[0]), facts[0].server.clone());
-    let fence = draft.database_fence(&resource, "connection_attribute", "fencing_");
-    let rule = |account: &Account<'_>| {
-        yaml! { name: draft.unique("job"), match: yaml! { user: &*account.user } }.and(fence.clone())
+    let (name, listener) = match (&neighbours.own, &neighbours.resource) {
+        (Some(own), Some(resource)) => {
+            let fence = fence(draft, resource);
+            let rules = Vec::from_iter(
+                accounts
+                    .iter()
+                    .flat_map(|one| one.named_rules(draft, &fence, None)),
+            );
+            (own.name.clone(), draft.extend(own, rules, Position::First))
+        }
+        (_, resource) => add_listener(draft, &accounts, &facts[0], resource.clone())?,
     };
-    let rules = Vec::from_iter(accounts.iter().map(rule));
-    let keys = yaml! { protocol: "mysql", upstream: first.upstream(draft, &name, "")?, rules: rules };
-    let listener = draft.listener(&name, 3307, keys);
     for (account, facts) in accounts.iter().zip(&facts) {
-        account.add_steps(
-            draft,
-            &listener,
-            facts.product.as_deref(),
-            &lock_down(account, facts).await?,
-        );
+        account.add_steps(draft, (&name, &listener), facts.product.as_deref());
     }
-    if !draft.guards.is_empty() {
+    add_lock_down(draft, &accounts, &facts).await?;
+    if !draft.wishes.guards.is_empty() {
         add_guards(draft, first, &facts[0], &listener).await?;
     }
-    offer_lock(draft, first, &facts[0].hosts).await;
+    Ok(())
+}
+
+/// Returns its name, and its address for the jobs. `resource` is one that the job has at this server.
+fn add_listener(
+    draft: &mut Draft,
+    accounts: &[Account<'_>],
+    facts: &Facts,
+    resource: Option<String>,
+) -> io::Result<(String, String)> {
+    let first = &accounts[0];
+    let name = draft.unique("mysql");
+    let new = format!("{name}/{}", first.databases[0]);
+    let resource = resource.unwrap_or_else(|| draft.resource(new, facts.server.clone()));
+    let fence = fence(draft, &resource);
+    let mut rules = Vec::new();
+    for account in accounts {
+        rules.extend(account.named_rules(draft, &fence, Some(&resource)));
+        rules.push(account.rule(draft, "job", None).and(fence.clone()));
+    }
+    let keys = yaml! { protocol: "mysql", upstream: first.upstream(draft, &name, "")?, rules: rules };
+    let address = draft.listener(&name, 3307, keys);
+    Ok((name, address))
+}
+
+fn fence(draft: &Draft, resource: &str) -> Yaml {
+    draft.database_fence(resource, "connection_attribute", "fencing_")
+}
+
+/// No rule can keep a session out of another job's database.
+async fn refuse_grants_for(
+    draft: &mut Draft,
+    account: &Account<'_>,
+    other_jobs: &[String],
+) -> io::Result<()> {
+    if other_jobs.is_empty() {
+        return Ok(());
+    }
+    let grants = account.ask("SHOW GRANTS").await?;
+    let may_write = |database: &&String| {
+        let mut verdicts = grants.iter().filter_map(|grant| judge_grant(grant, database));
+        verdicts.any(|verdict| matches!(verdict, Verdict::Open(_)))
+    };
+    if let Some(database) = other_jobs.iter().find(may_write) {
+        return Err(io::Error::other(format!(
+            "two locks would share the database {database}: another job has it, and the account {} may write there too. Revoke \
+             that right, or let both take one lock",
+            account.user
+        )));
+    }
+    draft.steps.note(format!(
+        "{}: init can't see the grants of roles, or of the other jobs' accounts. No job may have the right to write to \
+         another one's database, because its own lock would count there.",
+        account.server.address()
+    ));
+    Ok(())
+}
+
+async fn add_lock_down(draft: &mut Draft, accounts: &[Account<'_>], facts: &[Facts]) -> io::Result<()> {
+    let first = &accounts[0];
+    if draft.locks_down_network(false) {
+        return first.lock_down_network(draft).await;
+    }
+    for (account, facts) in accounts.iter().zip(facts) {
+        let steps = lock_down::by_account(account, facts).await?;
+        account.lock_down(draft, &steps);
+    }
+    let user = format!("{}_lock", first.user);
+    let statements = lock_down::account_for_lock(first, &user, &facts[0]).await;
+    first.offer_lock(draft, &user, "mysql or mariadb", &statements);
     Ok(())
 }
 
 impl Facts {
     /// It sends no wrong password, because that could lock the account. A server that checks none names no account.
-    async fn of(draft: &Draft, account: &Account<'_>) -> io::Result<Facts> {
+    async fn of(draft: &Draft, account: &Account<'_>, neighbours: &Neighbours) -> io::Result<Facts> {
         let answer = account.ask(QUESTION).await?.concat();
         let [product, gate, current, server] = Vec::from_iter(answer.splitn(4, '\n'))[..] else {
             if draft.lends_address() {
@@ -74,7 +146,9 @@ impl Facts {
                 "drop the anonymous accounts, and start the server without skip-grant-tables",
             ));
         }
-        if draft.lends_address() && !hosts.contains(['%', '_', '/']) {
+        // After its lock-down, that is as it should be.
+        let is_known = neighbours.own.is_some();
+        if draft.lends_address() && !is_known && !hosts.contains(['%', '_', '/']) {
             return Err(io::Error::other(format!(
                 "the account '{user}'@'{hosts}' is only for this host, and the gate would lend it to the hosts of --jobs; drop or \
                  rename it, so that this host has the job's own account, such as '{user}'@'%'"
@@ -87,28 +161,6 @@ impl Facts {
             hosts: hosts.into(),
         })
     }
-}
-
-async fn lock_down(account: &Account<'_>, Facts { gate, hosts, .. }: &Facts) -> io::Result<String> {
-    let user = &account.user;
-    let grants = account.ask("SHOW GRANTS").await?;
-    // MariaDB also lists the grants of roles, and the hash of the password.
-    let own = grants
-        .iter()
-        .filter(|grant| grant.contains('@') && !grant.starts_with("GRANT USAGE"));
-    let lines = own.map(|grant| {
-        format!(
-            "\n    {};",
-            grant.split(" IDENTIFIED ").next().unwrap_or_default()
-        )
-    });
-    Ok(format!(
-        "MySQL: as its administrator, move the account to the gate's address. Then KILL its open sessions, and lock any other account of this user:\n    \
-         RENAME USER '{user}'@'{hosts}' TO '{user}'@'{gate}'; CREATE USER '{user}'@'{hosts}' ACCOUNT LOCK;\n\
-         If it is the DEFINER of views, triggers, routines or events, these now fail for all users. Then give the locked account \
-         the grants that the job has, and no others.{}",
-        lines.collect::<String>()
-    ))
 }
 
 async fn add_guards(
@@ -141,25 +193,6 @@ async fn add_guards(
         draft.steps.lock_down.push(BINARY_LOG.into());
     }
     Ok(())
-}
-
-async fn offer_lock(draft: &mut Draft, account: &Account<'_>, hosts: &str) {
-    let user = format!("{}_lock", account.user);
-    let database = account.lock_database();
-    let tls = if account.server.checks_certificate() {
-        " REQUIRE SSL"
-    } else {
-        ""
-    };
-    // Without this setting of Oracle's server, a grant has wildcards.
-    let pattern = match account.ask("SELECT @@partial_revokes").await {
-        Ok(answer) if answer == ["1"] => database.clone(),
-        _ => database.replace('_', r"\_").replace('%', r"\%"),
-    };
-    let statements = format!(
-        "CREATE DATABASE `{database}`; CREATE USER '{user}'@'{hosts}' IDENTIFIED BY 'THE PASSWORD OF THE JOB'{tls}; GRANT ALL ON `{pattern}`.* TO '{user}'@'{hosts}';"
-    );
-    account.offer_lock(draft, &user, &statements);
 }
 
 const BINARY_LOG: &str = "The server has a binary log, so only an account with SUPER may create the triggers of step 4. \

@@ -3,6 +3,7 @@
 mod client;
 mod direct;
 mod draft;
+mod lock_down;
 
 use std::io;
 
@@ -18,6 +19,7 @@ use crate::report::{Proof, Report};
 use crate::setup::draft::Draft;
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
+use crate::setup::trial::{Answers, Way};
 use crate::wire::report::{PROOF, QUESTION_ATTRIBUTE};
 
 pub(super) struct Mysql;
@@ -37,6 +39,11 @@ impl Store for Mysql {
 
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         draft::add(draft, urls).await
+    }
+
+    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+        const QUESTION: &str = "SELECT CONCAT(CURRENT_USER(), ' in ', DATABASE())";
+        sql::read_both_ways(self, way, port, QUESTION).await
     }
 
     async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {

@@ -107,13 +107,20 @@ fn judge(error: &Error) -> Verdict {
     let text = error.message();
     if Refusal::in_sql_error(text).is_some() {
         Verdict::Gate
-    } else if *error.code() == SqlState::INVALID_AUTHORIZATION_SPECIFICATION && text.contains("pg_hba.conf") {
+    } else if *error.code() == SqlState::INVALID_AUTHORIZATION_SPECIFICATION && text.contains("pg_hba.conf")
+        || REFUSALS_OF_PROXIES.iter().any(|refusal| text.contains(refusal))
+    {
         Verdict::Closed(text.into())
     } else {
         Verdict::Unknown(format!("PostgreSQL says: {text}"))
     }
 }
 
+/// Neon's proxy has no codes of its own for an address outside its allow list, and for a connection without TLS.
+const REFUSALS_OF_PROXIES: [&str; 2] = [
+    "is not allowed to connect to this endpoint",
+    "connection is insecure",
+];
 const MAY_NOT_CREATE: [SqlState; 2] = [SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_SCHEMA_NAME];
 
 /// A table, view or sequence that the user may change, also after `SET ROLE`. Everybody may update

@@ -1,16 +1,18 @@
 //! PostgreSQL. `pg_hba.conf` decides by the address and the database, and the job can't read that file. So `init` asks
 //! the server what it demands from this host.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use serde::Deserialize;
 
-use super::Postgres;
 use super::demand::Demand;
+use super::{Postgres, lock_down};
 use crate::endpoint::Endpoint;
-use crate::setup::draft::{Draft, Yaml, shell, yaml};
-use crate::setup::stores::drafting::{grouped, source_for_store, takes_any_password};
-use crate::setup::stores::sql::Account;
+use crate::setup::draft::existing::{Listener, Owner, Rule};
+use crate::setup::draft::{Draft, Position, Yaml, shell, yaml};
+use crate::setup::stores::drafting::{source_for_store, takes_any_password};
+use crate::setup::stores::sql::{Account, Neighbours};
 
 /// The answer to [`QUESTION`].
 #[derive(Deserialize)]
@@ -22,6 +24,8 @@ struct Facts {
     seen_as: Option<String>,
     may_create: bool,
     may_replicate: bool,
+    /// A provider keeps the superuser and the files for itself, and gives its customers a role with such a name.
+    is_hosted: bool,
     /// All that take connections.
     all: Vec<String>,
 }
@@ -38,16 +42,45 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
     let accounts = Account::all_of(&Postgres, draft, urls, &MAINTENANCE).await?;
     let first = &accounts[0];
     let facts = Facts::of(first).await?;
-    let name = draft.unique("postgres");
-    let server = facts.as_ref().map(|facts| facts.started_at.clone());
-    let resource = draft.resource(format!("{name}/{}", first.databases[0]), server);
-    let gate = match facts.as_ref().and_then(|facts| facts.seen_as.clone()) {
-        Some(address) => address,
-        None => source_for_store(&first.server).await?.to_string(),
+    let neighbours = Neighbours::of(draft, &accounts).await?;
+    let (name, listener) = match (&neighbours.own, &neighbours.resource) {
+        (Some(own), Some(resource)) => (own.name.clone(), extend(draft, own, &accounts, resource)),
+        _ => add_listener(draft, &accounts, facts.as_ref(), &neighbours).await?,
     };
-    let mut rules = Vec::new();
     for account in &accounts {
-        rules.extend(Reach::of(draft, account).await?.rules(draft, account, &resource));
+        account.add_steps(
+            draft,
+            (&name, &listener),
+            facts.as_ref().map(|facts| &*facts.product),
+        );
+    }
+    draft.install_guards("postgres", &listener, |host, port| {
+        format!(
+            "psql -v ON_ERROR_STOP=1 -h {host} -p {port} -U {} -d {}",
+            shell(&first.user),
+            shell(&first.databases[0])
+        )
+    });
+    add_lock_down(draft, &accounts, facts).await
+}
+
+/// Returns its name, and its address for the jobs.
+async fn add_listener(
+    draft: &mut Draft,
+    accounts: &[Account<'_>],
+    facts: Option<&Facts>,
+    neighbours: &Neighbours,
+) -> io::Result<(String, String)> {
+    let first = &accounts[0];
+    let name = draft.unique("postgres");
+    let server = facts.map(|facts| facts.started_at.clone());
+    let resource = neighbours.resource.clone();
+    let resource =
+        resource.unwrap_or_else(|| draft.resource(format!("{name}/{}", first.databases[0]), server));
+    let mut rules = Vec::new();
+    for account in accounts {
+        let reach = Reach::of(draft, account, &neighbours.databases).await?;
+        rules.extend(reach.rules(draft, account, &resource));
     }
     // The gate's own session must not keep the job from dropping its database.
     let own = first
@@ -62,31 +95,58 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
         .upstream(draft, &name, own)?
         .with("require_password", require_password);
     let keys = yaml! { protocol: "postgres", upstream: upstream, rules: rules };
-    let listener = draft.listener(&name, 5433, keys);
-    for account in &accounts {
-        let lock_down = lock_down(draft, account, &gate).await?;
-        account.add_steps(
-            draft,
-            &listener,
-            facts.as_ref().map(|facts| &*facts.product),
-            &lock_down,
-        );
+    let address = draft.listener(&name, 5433, keys);
+    Ok((name, address))
+}
+
+/// Opens more databases in the job's listener. The rules that have closed them go.
+fn extend(draft: &mut Draft, listener: &Listener, accounts: &[Account<'_>], resource: &str) -> String {
+    let closes = |rule: &Rule, account: &Account<'_>| {
+        let has_database = account
+            .databases
+            .iter()
+            .any(|own| rule.condition("database") == Some(own));
+        rule.owner == Owner::Nobody && rule.condition("user") == Some(&account.user) && has_database
+    };
+    let rules = listener.rules().iter().enumerate();
+    let closing = rules.filter(|(_, rule)| accounts.iter().any(|account| closes(rule, account)));
+    draft.remove_rules(listener, &Vec::from_iter(closing.map(|(index, _)| index)));
+    let fence = fence(draft, resource);
+    let rules = accounts
+        .iter()
+        .flat_map(|account| account.named_rules(draft, &fence, None));
+    let rules = rules.collect();
+    draft.extend(listener, rules, Position::First)
+}
+
+async fn add_lock_down(draft: &mut Draft, accounts: &[Account<'_>], facts: Option<Facts>) -> io::Result<()> {
+    let first = &accounts[0];
+    if draft.locks_down_network(facts.as_ref().is_some_and(|facts| facts.is_hosted)) {
+        for account in accounts {
+            for database in &account.databases {
+                checked_demand(draft, account, database).await?;
+            }
+        }
+        return first.lock_down_network(draft).await;
     }
-    draft.install_guards("postgres", &listener, |host, port| {
-        format!(
-            "psql -v ON_ERROR_STOP=1 -h {host} -p {port} -U {} -d {}",
-            shell(&first.user),
-            shell(&first.databases[0])
-        )
-    });
-    // Each account that may connect could take the lock.
-    let statements = format!(
-        "CREATE DATABASE \"{0}\" OWNER \"{1}\";\n    REVOKE ALL ON DATABASE \"{0}\" FROM PUBLIC;",
-        first.lock_database(),
-        first.user
-    );
-    first.offer_lock(draft, &first.user, &statements);
+    let gate = match facts.and_then(|facts| facts.seen_as) {
+        Some(address) => address,
+        None => source_for_store(&first.server).await?.to_string(),
+    };
+    for account in accounts {
+        let steps = lock_down::by_account(draft, account, &gate).await?;
+        account.lock_down(draft, &steps);
+    }
+    let again = draft.run_again("--lock-down network");
+    draft.steps.note(format!(
+        "PostgreSQL: the lock-down edits pg_hba.conf. If you can't, as at a hosted server, {again}. The lock then needs another server."
+    ));
+    first.offer_lock(draft, &first.user, "psql", &lock_down::database_for_lock(first));
     Ok(())
+}
+
+fn fence(draft: &Draft, resource: &str) -> Yaml {
+    draft.database_fence(resource, "startup_option", "fencegate.")
 }
 
 impl Facts {
@@ -97,10 +157,13 @@ impl Facts {
 }
 
 impl Reach {
-    /// Another application's database may be open to this host, and closed to those of the job.
-    async fn of(draft: &mut Draft, account: &Account<'_>) -> io::Result<Reach> {
+    /// Another application's database may be open to this host, and closed to those of the job. Those of `other_jobs` have
+    /// their own locks.
+    async fn of(draft: &mut Draft, account: &Account<'_>, other_jobs: &[String]) -> io::Result<Reach> {
+        let mut closed = BTreeSet::from_iter(other_jobs.iter().cloned());
+        closed.retain(|database| !MAINTENANCE.contains(&&**database) && database != REPLICATION);
         if !draft.lends_address() {
-            return Ok(Reach::AllBut(Vec::new()));
+            return Ok(Reach::AllBut(closed.into_iter().collect()));
         }
         let facts = Facts::of(account).await?;
         let mut open = account.databases.clone();
@@ -110,9 +173,9 @@ impl Reach {
             draft.steps.note("PostgreSQL: for pg_basebackup through the gate, this host needs the job's line for replication in pg_hba.conf.");
         }
         Ok(match facts.filter(|facts| facts.may_create) {
-            Some(Facts { mut all, .. }) => {
-                all.retain(|database| !open.contains(database));
-                Reach::AllBut(all)
+            Some(Facts { all, .. }) => {
+                closed.extend(all.into_iter().filter(|database| !open.contains(database)));
+                Reach::AllBut(closed.into_iter().collect())
             }
             None => Reach::Only(open),
         })
@@ -130,77 +193,28 @@ impl Reach {
                 databases.join(", ")
             ));
         }
-        let fence = draft.database_fence(resource, "startup_option", "fencegate.");
-        let mut rule = |name, database: Option<&str>| {
-            yaml! { name: draft.unique(name), match: yaml! { user: &*account.user, database: database } }
-        };
-        let databases = databases.iter().map(|database| Some(&**database));
+        let fence = fence(draft, resource);
+        let each = databases.iter().map(|database| Some(&**database));
         match self {
-            Reach::Only(_) => databases
-                .map(|database| rule("job", database).and(fence.clone()))
-                .collect(),
+            Reach::Only(_) => {
+                Vec::from_iter(each.map(|one| account.rule(draft, "job", one).and(fence.clone())))
+            }
             Reach::AllBut(_) => {
-                let mut rules =
-                    Vec::from_iter(databases.map(|database| rule("closed", database).with("action", "deny")));
-                rules.push(rule("job", None).and(fence));
+                let mut rules = account.named_rules(draft, &fence, Some(resource));
+                rules.extend(each.map(|one| account.rule(draft, "closed", one).with("action", "deny")));
+                rules.push(account.rule(draft, "job", None).and(fence));
                 rules
             }
         }
     }
 }
 
-/// The gate's lines demand what the server demands from this host now.
-async fn lock_down(draft: &Draft, account: &Account<'_>, gate: &str) -> io::Result<String> {
-    let user = &account.user;
-    let kind = if account.server.checks_certificate() {
-        "hostssl"
-    } else {
-        "host"
-    };
-    let bits = if gate.contains(':') { 128 } else { 32 };
-    let mut methods = Vec::new();
-    for database in &account.databases {
-        methods.push((
-            &**database,
-            checked_demand(draft, account, database).await?.method(),
-        ));
-    }
-    // From these, the job could drop its database. The gate gets no line where it has none now.
-    let mut closed = account.databases.clone();
-    for database in maintenance(account) {
-        match Demand::at_each(account, database).await? {
-            Demand::Refusal => {}
-            Demand::Nothing { .. } if requires_password(draft, account) => {}
-            demand => methods.push((database, demand.method())),
-        }
-        closed.push(database.into());
-    }
-    let advice = match methods.iter().any(|(_, method)| method.is_none()) {
-        true => {
-            ". In place of METHOD, write the method and the options with which the server is to check the job's password"
-        }
-        false => "",
-    };
-    let mut lines = String::new();
-    for alike in grouped(methods, |(_, method)| *method) {
-        let names = Vec::from_iter(alike.iter().map(|(name, _)| *name)).join("\",\"");
-        lines += &format!(
-            "    {kind} \"{names}\" \"{user}\" {gate}/{bits} {}\n",
-            alike[0].1.unwrap_or("METHOD")
-        );
-    }
-    lines += &format!("    host \"{}\" \"{user}\" all reject\n", closed.join("\",\""));
-    Ok(format!(
-        "PostgreSQL: put these lines at the top of pg_hba.conf, on each server{advice}:\n{lines}\
-         Then, as its administrator:\n    \
-         SELECT pg_reload_conf(); SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname IN ('{}') AND usename = '{user}' AND client_addr <> '{gate}';\n\
-         Other databases stay open to the job, also that of the lock. From these, an owner can still drop its database.",
-        closed.join("', '")
-    ))
-}
-
 /// An error if the server trusts this host, or refuses it.
-async fn checked_demand(draft: &Draft, account: &Account<'_>, database: &str) -> io::Result<Demand> {
+pub(super) async fn checked_demand(
+    draft: &Draft,
+    account: &Account<'_>,
+    database: &str,
+) -> io::Result<Demand> {
     const CURE: &str = "let pg_hba.conf ask this host for the job's password, with scram-sha-256";
     match Demand::at_each(account, database).await? {
         Demand::Nothing { .. } if account.password.is_some() => Err(takes_any_password(CURE)),
@@ -216,12 +230,12 @@ async fn checked_demand(draft: &Draft, account: &Account<'_>, database: &str) ->
 }
 
 /// The gate checks this for each login, because `pg_hba.conf` may trust its host for other databases, or later.
-fn requires_password(draft: &Draft, account: &Account<'_>) -> bool {
+pub(super) fn requires_password(draft: &Draft, account: &Account<'_>) -> bool {
     account.password.is_some() || draft.lends_address()
 }
 
 /// Those of [`MAINTENANCE`] that the account's URLs don't name.
-fn maintenance(account: &Account<'_>) -> impl Iterator<Item = &'static str> {
+pub(super) fn maintenance(account: &Account<'_>) -> impl Iterator<Item = &'static str> {
     MAINTENANCE
         .into_iter()
         .filter(|database| !account.databases.iter().any(|own| own == database))
@@ -233,6 +247,7 @@ const QUESTION: &str = "SELECT json_build_object(\
     'product', 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1), \
     'started_at', extract(epoch FROM pg_postmaster_start_time())::text, 'seen_as', host(inet_client_addr()), \
     'may_create', rolcreatedb OR rolsuper, 'may_replicate', rolreplication OR rolsuper, \
+    'is_hosted', EXISTS (SELECT FROM pg_roles WHERE rolname ~ '.(superuser|pg_admin)$' AND NOT rolsuper), \
     'all', ARRAY(SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1)) FROM pg_roles WHERE rolname = session_user";
 /// In the gate's rules, this stands for the connections of `pg_basebackup`.
 const REPLICATION: &str = "replication";

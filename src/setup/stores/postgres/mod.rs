@@ -4,6 +4,7 @@ mod client;
 mod demand;
 mod direct;
 mod draft;
+mod lock_down;
 
 use std::io;
 
@@ -14,10 +15,12 @@ use super::sql::{self, Table};
 use super::{Data, Profile, Reception, Scratch, Store, Stranger};
 use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login};
+use crate::hold::OwnPort;
 use crate::report::Proof;
 use crate::setup::draft::Draft;
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
+use crate::setup::trial::{Answers, Way};
 
 pub(super) struct Postgres;
 
@@ -36,6 +39,11 @@ impl Store for Postgres {
 
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         draft::add(draft, urls).await
+    }
+
+    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+        const QUESTION: &str = "SELECT format('%s in %s, number %s', current_user, datname, oid) FROM pg_database WHERE datname = current_database()";
+        sql::read_both_ways(self, way, port, QUESTION).await
     }
 
     async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {

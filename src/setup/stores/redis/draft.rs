@@ -1,11 +1,12 @@
 //! Redis alone, with Sentinel or as a cluster. One resource covers all its databases.
 //!
 //! An ACL can't name an address. So the gate checks the job's password and logs in as the job's user, and the lock-down
-//! gives that user a password that only the gate knows.
+//! gives that user a password that only the gate knows. A hosted server allows no such change, and is closed by its network.
 
 use std::io;
 
 use super::layout::{Layout, RIGHTS, open};
+use super::lock_down::{self, Passwords};
 use super::scheme;
 use crate::clients::redis::PASSWORD;
 use crate::endpoint::Endpoint;
@@ -14,6 +15,7 @@ use crate::setup::draft::{Draft, Yaml, shell, yaml};
 use crate::setup::stores::drafting::{
     check_store, grouped, source_for_store, takes_any_password, upstream_tls,
 };
+use crate::setup::trial::Way;
 
 /// The URLs have the same server. A listener logs in as one user, so each user gets its own.
 pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
@@ -27,67 +29,150 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
     let url = urls[0];
     check_store(url, "key").await?;
     let layout = Layout::find(url, url.master_name.clone()).await?;
+    let known = known_resource(draft, url, &layout).await?;
     let name = draft.unique("redis");
     let logins = match checked_password(url, &layout).await? {
-        Some(password) => Logins::with_password(draft, &name, url, &layout, &password)?,
-        None => Logins::without_password(draft, &name, url, &layout).await?,
+        Some(password) => Logins::with_password(draft, &name, url, &password)?,
+        None => Logins::without_password(draft, &name, url)?,
     };
-    let mut upstream = logins.upstream.with("tls", upstream_tls(draft, url)?);
+    let mut upstream = logins.upstream;
     if let Some(password) = layout.password_of_sentinels() {
         let file = draft.secret(&format!("{name}-sentinel-password"), password)?;
         upstream = upstream.and(yaml! { sentinel_username: url.login().user, sentinel_password_file: file });
     }
-    let resource = draft.resource(format!("{name}/keys"), layout.id.clone());
-    let mut listeners = Vec::new();
-    for server in layout.upstreams(url) {
-        let own = if listeners.is_empty() {
+    let resource = known.unwrap_or_else(|| draft.resource(format!("{name}/keys"), layout.id.clone()));
+    let user = url.login().user.unwrap_or_default();
+    for (at, server) in layout.upstreams(url)?.into_iter().enumerate() {
+        let own = if at == 0 {
             name.clone()
         } else {
             draft.unique(&name)
         };
+        let tls = upstream_tls(draft, url)?;
+        let tls = match server.certified_name {
+            Some(name) => Some(tls.unwrap_or(yaml! {}).with("server_name", name)),
+            None => tls,
+        };
         let keys = yaml! {
             protocol: "redis",
             clients: logins.clients.clone(),
-            upstream: yaml! { url: server }.and(upstream.clone()),
+            upstream: yaml! { url: server.url }.and(upstream.clone()).with("tls", tls),
             rules: vec![yaml! { name: "job", match: yaml! {}, resource: &*resource, token: yaml! { connection: "true" } }],
         };
-        listeners.push(draft.listener(&own, 6380, keys));
+        let listener = draft.listener(&own, 6380, keys);
+        for url in urls.iter().filter(|_| at == 0) {
+            draft.via("REDIS_URL", url, &listener, &user);
+        }
+        draft.ways.push(Way {
+            listener: own,
+            via: draft.url_at(&listener, url, &user),
+            store: server.direct,
+            host: None,
+        });
     }
-    for url in urls {
-        draft.via(
-            "REDIS_URL",
-            url,
-            &listeners[0],
-            &url.login().user.unwrap_or_default(),
-        );
-    }
-    let steps = &mut draft.steps;
-    steps
+    add_lock_down(draft, url, &layout, logins.passwords).await?;
+    draft
+        .steps
         .found
         .push(format!("{} at {}", layout.kind, layout.servers.join(", ")));
-    steps.stores.push(logins.store);
-    steps.lock_down.push(logins.lock_down);
-    steps.note(FLUSH);
     Ok(())
 }
 
-/// The keys and the lock-down, as far as they depend on the job's login.
+/// The resource that the file has for this server, if another user of the same job has it.
+async fn known_resource(draft: &Draft, url: &Endpoint, layout: &Layout) -> io::Result<Option<String>> {
+    let addresses = [&layout.servers[..], layout.sentinels(), &[url.address()]].concat();
+    let mut resource = None;
+    for listener in draft
+        .existing
+        .at(url.protocol, &addresses, layout.service())
+        .await
+    {
+        for rule in listener.fenced() {
+            if !draft.owns(&rule.owner) {
+                let what =
+                    "this server, whose keys and databases are one resource because of FLUSHALL and scripts";
+                return Err(listener.shared(rule, what, "Give the job another server"));
+            }
+            let logins = [&listener.upstream["credentials"], &listener.upstream];
+            if logins
+                .iter()
+                .find_map(|login| login["username"].as_str())
+                .unwrap_or("default")
+                == user_of(url)
+            {
+                return Err(listener.has_already(rule, "this server"));
+            }
+            resource = rule.resource().map(str::to_owned);
+        }
+    }
+    Ok(resource)
+}
+
+async fn add_lock_down(
+    draft: &mut Draft,
+    url: &Endpoint,
+    layout: &Layout,
+    passwords: Option<Passwords>,
+) -> io::Result<()> {
+    let is_by_network = draft.locks_down_network(layout.is_hosted);
+    let why = match passwords {
+        Some(files) if !is_by_network => {
+            let hint = format!(
+                "Redis: step 4 needs ACL SETUSER and CONFIG. If a hosted server refuses them, {}.",
+                draft.run_again("--lock-down network")
+            );
+            // `verify` would look for a node's address in its certificate.
+            let has_names = layout
+                .upstreams(url)?
+                .iter()
+                .all(|one| one.certified_name.is_none());
+            let servers = if has_names {
+                layout.servers.clone()
+            } else {
+                vec![url.address()]
+            };
+            let steps = &mut draft.steps;
+            steps.note(hint);
+            steps.note(FLUSH);
+            steps.stores.push(store_url(url, &servers));
+            steps
+                .lock_down
+                .push(lock_down::by_password(layout, url, &user_of(url), &files));
+            return Ok(());
+        }
+        Some(_) if layout.is_hosted => {
+            "\nThis server has no ACL or no CONFIG, so init can't give the gate a password of its own."
+        }
+        Some(_) => "",
+        None => {
+            "\nIf the job has a password, init can give a lock-down that spares other users, and also works on one host."
+        }
+    };
+    // Behind a firewall, `verify` can tell only the gate's own upstream from a mistyped address.
+    let others = match layout.servers.len() {
+        1 => String::new(),
+        _ => format!(
+            "\nStep 5 tries one server. On a host of the job, this must say open for each primary before the lock-down, and closed for all after it:\n    fencegate bypass --store {}",
+            shell(&store_url(url, &layout.servers))
+        ),
+    };
+    let firewall = lock_down::by_network(layout, source_for_store(url).await?).await?;
+    let lock_down = format!("{firewall}{others}{}{why}", draft.warning_of_one_host());
+    draft.steps.lock_down.push(lock_down);
+    draft.steps.stores.push(store_url(url, &layout.servers[..1]));
+    draft.steps.closes_server = true;
+    Ok(())
+}
+
+/// The keys that depend on the job's login.
 struct Logins {
     clients: Vec<Yaml>,
     upstream: Yaml,
-    lock_down: String,
-    /// For `verify`.
-    store: String,
+    passwords: Option<Passwords>,
 }
 
 impl Logins {
-    fn with_password(
-        draft: &mut Draft,
-        name: &str,
-        url: &Endpoint,
-        layout: &Layout,
-        password: &str,
-    ) -> io::Result<Logins> {
+    fn with_password(draft: &mut Draft, name: &str, url: &Endpoint, password: &str) -> io::Result<Logins> {
         let user = &*user_of(url);
         let of_job = draft.secret(&format!("{name}-job-password"), password)?;
         let of_gate = draft.secret(&format!("{name}-password"), password)?;
@@ -101,19 +186,13 @@ impl Logins {
              +client|kill +client|unblock, and --prefix if it may use only some keys.",
         );
         Ok(Logins {
-            clients: vec![yaml! { name: "job", username: user, password_file: of_job }],
+            clients: vec![yaml! { name: "job", username: user, password_file: &*of_job }],
             upstream: yaml! { credentials: yaml! { username: user, password_file: &*of_gate } },
-            lock_down: layout.lock_down(url, user, &of_gate),
-            store: store_url(url, &layout.servers),
+            passwords: Some(Passwords { of_job, of_gate }),
         })
     }
 
-    async fn without_password(
-        draft: &mut Draft,
-        name: &str,
-        url: &Endpoint,
-        layout: &Layout,
-    ) -> io::Result<Logins> {
+    fn without_password(draft: &mut Draft, name: &str, url: &Endpoint) -> io::Result<Logins> {
         draft.note_no_login(&url.address(), "the job has no password");
         draft.steps.is_anonymous = true;
         let upstream = match url.login().user {
@@ -123,23 +202,10 @@ impl Logins {
             }
             None => yaml! {},
         };
-        // Behind a firewall, `verify` can tell only the gate's own upstream from a mistyped address.
-        let others = match layout.servers.len() {
-            1 => String::new(),
-            _ => format!(
-                "\nStep 5 tries one server. On a host of the job, this must say open for each primary before the lock-down, and closed for all after it:\n    fencegate bypass --store {}",
-                shell(&store_url(url, &layout.servers))
-            ),
-        };
         Ok(Logins {
             clients: Vec::new(),
-            store: store_url(url, &layout.servers[..1]),
             upstream,
-            lock_down: format!(
-                "{}{others}{}\nIf the job has a password, init gives a lock-down that spares other users, and also works on one host.",
-                layout.firewalls(source_for_store(url).await?).await?,
-                draft.warning_of_one_host()
-            ),
+            passwords: None,
         })
     }
 }

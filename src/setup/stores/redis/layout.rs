@@ -1,15 +1,14 @@
-//! Finds the servers and the Sentinels of a Redis, and writes the lock-down for all of them.
+//! Finds the servers and the Sentinels of a Redis.
 
 use std::io;
 use std::net::IpAddr;
 
 use super::client::Client;
 use super::scheme;
+use crate::base::url::Host;
 use crate::clients::connect;
 use crate::clients::redis::replies::{Instance, address, info_fields};
 use crate::endpoint::Endpoint;
-use crate::setup::draft::shell;
-use crate::setup::stores::drafting::firewall;
 use crate::wire::resp::Value;
 use crate::wire::resp::addresses::NodeLine;
 
@@ -20,7 +19,18 @@ pub(super) struct Layout {
     pub kind: &'static str,
     /// With the replicas.
     pub servers: Vec<String>,
+    /// It lacks the commands for a lock-down by password.
+    pub is_hosted: bool,
     sentinels: Option<Sentinels>,
+}
+
+/// Where one listener leads.
+pub(super) struct Upstream {
+    pub url: String,
+    /// The name in the certificate of a node that is known only by its address.
+    pub certified_name: Option<String>,
+    /// The server that answers there now.
+    pub direct: Endpoint,
 }
 
 struct Sentinels {
@@ -43,26 +53,21 @@ impl Layout {
                 .map(|(_, value)| value)
         };
         let mut id = said(&["run_id"]).map(str::to_owned);
+        let commands = redis.ask(&["COMMAND", "INFO", "acl", "config"]).await;
+        let is_hosted = commands.is_ok_and(|known| known.list().iter().any(|one| one.list().is_empty()));
         let (kind, servers) = match said(&["redis_mode", "server_mode"]) {
             Some("sentinel") => return Layout::of_sentinel(url, url.address(), service).await,
             Some("cluster") => {
                 let nodes = redis.ask(&["CLUSTER", "NODES"]).await?;
-                let lines = nodes.as_str().unwrap_or_default().lines();
-                id = lines
-                    .filter_map(|line| line.split(' ').next())
-                    .min()
-                    .map(str::to_owned);
-                let nodes = nodes
-                    .as_str()
-                    .unwrap_or_default()
-                    .lines()
-                    .filter_map(NodeLine::read);
-                let others = nodes.filter(|node| !node.is("myself") && !node.is("noaddr"));
-                let others = others.filter_map(|node| address(node.address.0, node.address.1));
-                (
-                    "a Redis Cluster",
-                    [url.address()].into_iter().chain(others).collect(),
-                )
+                let nodes = Vec::from_iter(
+                    nodes
+                        .as_str()
+                        .unwrap_or_default()
+                        .lines()
+                        .filter_map(NodeLine::read),
+                );
+                id = nodes.iter().map(|node| node.id).min().map(str::to_owned);
+                ("a Redis Cluster", addresses_of(url, &nodes))
             }
             _ if let Some((sentinel, service)) = greeting_sentinel(&mut redis).await => {
                 return Layout::of_sentinel(url, sentinel, Some(service)).await;
@@ -76,6 +81,7 @@ impl Layout {
             id,
             kind,
             servers,
+            is_hosted,
             sentinels: None,
         })
     }
@@ -118,6 +124,7 @@ impl Layout {
             id: primary.get(b"runid").and_then(Value::as_str).map(str::to_owned),
             kind: "Redis with Sentinel",
             servers,
+            is_hosted: false,
             sentinels: Some(Sentinels {
                 addresses,
                 service,
@@ -130,95 +137,59 @@ impl Layout {
         self.sentinels.as_ref()?.password.as_deref()
     }
 
-    /// The `upstream.url` of each listener.
-    pub fn upstreams(&self, url: &Endpoint) -> Vec<String> {
+    pub fn sentinels(&self) -> &[String] {
+        self.sentinels
+            .as_ref()
+            .map_or(&[], |sentinels| &sentinels.addresses)
+    }
+
+    /// The name that the Sentinels have for it.
+    pub fn service(&self) -> Option<&str> {
+        Some(&self.sentinels.as_ref()?.service)
+    }
+
+    /// One for each listener.
+    pub fn upstreams(&self, url: &Endpoint) -> io::Result<Vec<Upstream>> {
         let scheme = scheme(url);
         let query = url.query_for_upstream();
-        match &self.sentinels {
-            Some(Sentinels {
-                addresses, service, ..
-            }) => vec![format!(
-                "{scheme}+sentinel://{}/{service}{query}",
-                addresses.join(",")
-            )],
-            None => self
-                .servers
-                .iter()
-                .map(|server| format!("{scheme}://{server}{query}"))
-                .collect(),
+        if let Some(service) = self.service() {
+            return Ok(vec![Upstream {
+                url: format!(
+                    "{scheme}+sentinel://{}/{service}{query}",
+                    self.sentinels().join(",")
+                ),
+                certified_name: None,
+                direct: at(url, &self.servers[0])?,
+            }]);
         }
-    }
-
-    /// The lock-down for a job without a password. Servers and Sentinels must still reach each other.
-    pub async fn firewalls(&self, gate: IpAddr) -> io::Result<String> {
-        let mut allowed = vec![gate];
-        let sentinels = self.sentinels.iter().flat_map(|sentinels| &sentinels.addresses);
-        for peer in self
-            .servers
-            .iter()
-            .filter(|_| self.servers.len() > 1)
-            .chain(sentinels)
-        {
-            allowed.extend(tokio::net::lookup_host(peer).await?.map(|address| address.ip()));
-        }
-        allowed.sort_unstable();
-        allowed.dedup();
-        Ok(Vec::from_iter(self.servers.iter().map(|server| firewall(server, &allowed))).join("\n"))
-    }
-
-    /// The lock-down for a job with a password. `file` has the gate's.
-    pub fn lock_down(&self, url: &Endpoint, user: &str, file: &str) -> String {
-        let file = shell(file);
-        let authority = url
-            .authority()
-            .map(|file| format!(" --cacert {}", shell(&file.to_string_lossy())));
-        let authority = authority.unwrap_or_default();
-        let client = |address: &String| {
-            format!(
-                "redis-cli -u {}{authority}",
-                shell(&format!("{}://{address}", scheme(url)))
-            )
+        let of_server = |server: &String| {
+            let direct = at(url, server)?;
+            let name = direct.server_name();
+            let is_other = Host::read(server).is_some_and(|host| !host.name.eq_ignore_ascii_case(name));
+            Ok(Upstream {
+                url: format!("{scheme}://{server}{query}"),
+                certified_name: (url.checks_certificate() && is_other).then(|| name.to_owned()),
+                direct,
+            })
         };
-        // Replicas and Sentinels usually log in as this user.
-        let is_default = user == "default";
-        let user = shell(user);
-        let for_replica = if is_default && self.servers.len() > 1 {
-            " \"CONFIG SET masterauth $KEY\""
-        } else {
-            ""
-        };
-        // Nothing changes unless each server takes the administrator's login.
-        let may_change = |server| format!("{} ACL USERS | grep -Fx {user}", client(server));
-        let mut commands: Vec<String> = self.servers.iter().map(may_change).collect();
-        commands.push(format!(
-            "KEY=$(openssl rand -hex 20) && echo $KEY > {file} && sleep 3"
-        ));
-        commands.extend(self.servers.iter().map(|server| {
-            format!(
-                "printf '%s\\n' 'ACL SETUSER '{user}\" resetpass >$KEY\"{for_replica} 'CONFIG REWRITE' | {}",
-                client(server)
-            )
-        }));
-        if let Some(Sentinels {
-            addresses, service, ..
-        }) = self.sentinels.as_ref().filter(|_| is_default)
-        {
-            let set = |address| {
-                format!(
-                    "{} SENTINEL SET {} auth-pass $KEY",
-                    client(address),
-                    shell(service)
-                )
-            };
-            commands.extend(addresses.iter().map(set));
-        }
-        format!(
-            "Redis: give the user {user} a password that only the gate knows. The job keeps its own for the gate. Other clients of this user need one of their own first, and \
-             the user default needs a password in any case. On this host, with the administrator's password in REDISCLI_AUTH:\n    {}\n\
-             With an ACL file, also send ACL SAVE. A server without a configuration file needs the new password in its command line, or a restart undoes this. Open connections stay logged in until CLIENT KILL USER {user}.",
-            commands.join(" &&\n    ")
-        )
+        self.servers.iter().map(of_server).collect()
     }
+}
+
+/// The address of each node, and first that of the node which has answered. The URL's name may lead to any node, so it
+/// stands for none, unless this node doesn't know its own address.
+fn addresses_of(url: &Endpoint, nodes: &[NodeLine<'_>]) -> Vec<String> {
+    let announced = |node: &NodeLine<'_>| {
+        address(node.address.0, node.address.1).filter(|_| !node.is("noaddr") && !node.address.0.is_empty())
+    };
+    let is_fixed = url.server_name().parse::<IpAddr>().is_ok();
+    let own = nodes.iter().find(|node| node.is("myself") && !is_fixed);
+    let own = own.and_then(announced).unwrap_or_else(|| url.address());
+    let others = nodes
+        .iter()
+        .filter(|node| !node.is("myself"))
+        .filter_map(announced);
+    [own].into_iter().chain(others).collect()
 }
 
 /// The address of a Sentinel that watches this server, and its name for it. Each one announces both every two seconds.
@@ -238,11 +209,15 @@ async fn greeting_sentinel(redis: &mut Client) -> Option<(String, String)> {
     Some((address(words[0], words.get(1)?)?, (*words.get(4)?).to_owned()))
 }
 
+/// The same URL for the server at this `HOST:PORT`.
+fn at(url: &Endpoint, address: &str) -> io::Result<Endpoint> {
+    let host = Host::read(address).ok_or(io::ErrorKind::InvalidData)?;
+    let other = url.beside(&host.name, host.port.unwrap_or_default());
+    other.map_err(io::Error::other)
+}
+
 pub(super) async fn open(url: &Endpoint, address: &str) -> io::Result<Client> {
-    let host = crate::base::url::Host::read(address).ok_or(io::ErrorKind::InvalidData)?;
-    let other = url
-        .beside(&host.name, host.port.unwrap_or_default())
-        .map_err(io::Error::other)?;
+    let other = at(url, address)?;
     let stream = connect(&other)
         .await
         .map_err(|error| io::Error::other(format!("{address} can't be reached: {error}")))?;

@@ -5,22 +5,27 @@ mod direct;
 mod draft;
 mod key;
 mod layout;
+mod lock_down;
 
 use std::io;
 
 use async_trait::async_trait;
 
+use self::client::Client;
 use self::key::Key;
 use super::{Data, Profile, Reception, Scratch, Store, Stranger};
 use crate::base::url::Parts;
 use crate::clients::redis::Connection;
+use crate::clients::redis::replies::info_fields;
 use crate::clients::{ClientError, Rejection, connect};
 use crate::endpoint::{Endpoint, Reading, UrlError};
+use crate::hold::OwnPort;
 use crate::locks::sentinel_service;
 use crate::report::{Proof, Report};
 use crate::setup::draft::Draft;
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
+use crate::setup::trial::{Answers, Way};
 use crate::wire::report::PROOF;
 
 pub(super) struct Redis;
@@ -36,6 +41,21 @@ impl Store for Redis {
 
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         draft::add(draft, urls).await
+    }
+
+    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+        let run_at = async |stream| {
+            let info = Client::open(stream, &way.store)
+                .await
+                .ask(&["INFO", "server"])
+                .await?;
+            let run = info_fields(info.as_str().unwrap_or_default()).find(|(name, _)| *name == "run_id");
+            Ok::<_, ClientError>(format!("run_id {}", run.unwrap_or_default().1))
+        };
+        Ok(Answers {
+            direct: vec![run_at(connect(&way.store).await?).await?],
+            through: run_at(port.connect().await?).await?,
+        })
     }
 
     async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError> {

@@ -1,49 +1,127 @@
-//! The gate gets a user with a copy of the job's rights, and the job's user loses the right to write. The step makes the
-//! copy, because the job's keys can't read its policies.
+//! The job's user loses the right to write. Before that, the gate gets a user with a copy of the job's rights, unless it has
+//! a role. The step makes the copy, because the job's keys can't read its policies.
+//!
+//! If the store gets the job's own signature, only the address tells the gate from the job.
 
 use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
 
 use serde_json::json;
 
-use super::{KeyFiles, is_minio};
-use crate::setup::draft::shell;
+use super::keys::{KeyFiles, Signer};
+use super::{is_amazon, is_minio};
+use crate::clients::aws::Keys;
+use crate::setup::draft::{Draft, shell};
+use crate::setup::stores::drafting::{firewall, source_for_store};
 use crate::setup::stores::location::Location;
 
-/// `job` is the job's access key. `files` have the gate's keys.
-pub(super) fn with_own_user(buckets: &[Location<'_>], job: &str, files: &KeyFiles) -> String {
+/// `keys` are the job's permanent ones.
+pub(super) async fn of(
+    draft: &mut Draft,
+    buckets: &[Location<'_>],
+    keys: Option<&Keys>,
+    signer: &Signer,
+) -> io::Result<String> {
+    let first = &buckets[0];
+    let is_by_account = !draft.locks_down_network(false) && !first.path.is_empty();
+    let job = keys.filter(|_| is_by_account).map(Keys::access_key);
+    Ok(match (job, signer) {
+        (Some(job), Signer::GateWithKeys(files)) if is_minio(first) => in_minio(buckets, job, Some(files)),
+        (Some(job), Signer::GateWithRole) if is_minio(first) => in_minio(buckets, job, None),
+        (Some(_), Signer::GateWithKeys(files)) => format!(
+            "S3: unless the gate has a user of its own, create one with the same policies, groups and permissions boundary as the \
+             job's user, and no others. Name it wherever a bucket's policy names the job. Put its keys into {} and {}.\n\
+             Then add this policy to the job's user:\n    {}",
+            shell(&files.access),
+            shell(&files.secret),
+            denying_policy(buckets)
+        ),
+        (Some(_), Signer::GateWithRole) => format!(
+            "S3: when step 3 works, add this policy to the job's user:\n    {}",
+            denying_policy(buckets)
+        ),
+        (None, _) | (_, Signer::Job) => {
+            let gate = source_for_store(first.url).await?;
+            let steps = match is_amazon(first) {
+                true => by_bucket_policy(buckets, gate),
+                false => {
+                    firewall(&first.url.address(), &[gate])
+                        + "\nThis also closes STS, if that has the same address."
+                }
+            };
+            format!("{steps}{}\n{BY_ACCOUNT}", draft.warning_of_one_host())
+        }
+    })
+}
+
+/// `files` have the gate's keys. Each command can be repeated, and the job's rights change last.
+fn in_minio(buckets: &[Location<'_>], job: &str, files: Option<&KeyFiles>) -> String {
     let deny = shell(&denying_policy(buckets));
-    let access = shell(&files.access);
-    let secret = shell(&files.secret);
-    if !is_minio(&buckets[0]) {
-        return format!(
-            "S3: the gate has the job's keys so far. Create a user with the same policies, groups and permissions boundary as the job's \
-             user, and no others. Name it wherever a bucket's policy names the job. Put its keys into {access} and {secret}.\n\
-             Then add this policy to the job's user:\n    {deny}"
-        );
-    }
-    let gate = format!("fencegate-{}", &crate::locks::random_id()[..8]);
+    let id = &crate::locks::random_id()[..8];
+    let (what, copy) = match files {
+        Some(files) => (
+            "give the gate a user with the job's policies and groups, and take writes away from the job's. If you change the \
+             job's rights later, run this again",
+            copy_of_user(job, files, id),
+        ),
+        None => (
+            "when step 3 works, take writes away from the job's user",
+            String::new(),
+        ),
+    };
+    let job = shell(job);
+    format!(
+        r#"MinIO: {what}. On this host, after `mc alias set store URL` with the administrator's keys:
+    ( stop() {{ echo "The job's rights are unchanged: $1" >&2; exit 1; }}
+    attach() {{ mc admin user info store "$2" --json | grep -q "[\",]$1[\",]" || mc admin policy attach store $1 --user "$2"; }}
+    JOB=$(mc admin user info store {job} --json) || stop "$JOB. For root or a service account, use the firewall in docs/lock-down.md"{copy}
+    echo {deny} | mc admin policy create store fencegate-{id}-job /dev/stdin &&
+    attach fencegate-{id}-job {job} || stop 'see the error above' )"#
+    )
+}
+
+/// The gate keeps the user that an earlier run has made. The policy of a lock-down is not copied, because the gate could
+/// not write then.
+fn copy_of_user(job: &str, files: &KeyFiles, id: &str) -> String {
+    let (access, secret) = (shell(&files.access), shell(&files.secret));
     let name = job.replace('\\', r"\\").replace('/', r"\/").replace('&', r"\&");
     let with_name = shell(&format!(r"s/\$\{{aws:user(name|id)\}}/{name}/g"));
     let job = shell(job);
-    // The policy of an earlier lock-down is not copied, because the gate could not write then.
     format!(
-        r#"MinIO: the gate has the job's keys so far. Give it a user with the job's policies and groups, and take writes away from the job's. On this host, after `mc alias set store URL` with the administrator's keys:
-    ( stop() {{ echo "The job's rights are unchanged: $1" >&2; exit 1; }}
-    JOB=$(mc admin user info store {job} --json) || stop "$JOB. For root or a service account, use the firewall in docs/lock-down.md"
-    case $JOB in *{gate}-job*) stop 'this step is done already';; esac
+        r#"
+    GATE=$(cat {access}) && KEY=$(cat {secret}) && test -w {access} -a -w {secret} || stop "run this as the owner of the gate's files"
+    case $GATE in {job}) GATE=;; fencegate-*) ;; *) stop "the gate has the user $GATE, which this step has not made";; esac
+    [ "$GATE" ] || {{ GATE=fencegate-{id}; KEY=$(openssl rand -hex 20); }} || exit
     for P in $(echo "$JOB" | grep -o '"policies":[^]]*' | cut -c 13- | tr '",' '  '); do
       mc admin policy info store $P --json | grep -qv aws:user || stop "$P depends on the user's name, so attach it to the user, and not to a group"
     done
-    KEY=$(openssl rand -hex 20) && printf '%s\n' {gate} $KEY | mc admin user add store || exit
+    printf '%s\n' $GATE $KEY | mc admin user add store || stop 'see the error above'
     for P in $(echo "$JOB" | grep -o '"policyName":"[^"]*' | cut -c 15- | tr , '\n' | grep -v '^fencegate-.*-job$'); do
       FILE=$(mktemp) && mc admin policy info store $P -f $FILE > /dev/null && sed -i -E {with_name} $FILE &&
-      mc admin policy create store $P-{gate} $FILE && rm $FILE && mc admin policy attach store $P-{gate} --user {gate} || exit
+      mc admin policy create store $P-$GATE $FILE && rm $FILE && attach $P-$GATE $GATE || stop 'see the error above'
     done
-    echo "$JOB" | tr '{{' '\n' | sed -n 's/^"name":"\([^"]*\).*/\1/p' | xargs -I % mc admin group add store % {gate} &&
-    echo {deny} | mc admin policy create store {gate}-job /dev/stdin &&
-    echo {gate} > {access} && echo $KEY > {secret} && sleep 3 &&
-    mc admin policy attach store {gate}-job --user {job} )
-If you change the job's rights later, change those of {gate} too."#
+    echo "$JOB" | tr '{{' '\n' | sed -n 's/^"name":"\([^"]*\).*/\1/p' | xargs -I % mc admin group add store % $GATE &&
+    echo $GATE > {access} && echo $KEY > {secret} && sleep 3 || stop 'see the error above'"#
+    )
+}
+
+/// A request has one of the two addresses: the second one if it comes through a VPC endpoint.
+fn by_bucket_policy(buckets: &[Location<'_>], gate: IpAddr) -> String {
+    let each = buckets.iter().map(|bucket| {
+        let statement = json!({
+            "Effect": "Deny",
+            "Principal": "*",
+            "Action": ["s3:PutObject*", "s3:DeleteObject*", "s3:AbortMultipartUpload"],
+            "Resource": format!("arn:aws:s3:::{}/*", bucket.path_or("BUCKET")),
+            "Condition": { "NotIpAddressIfExists": { "aws:SourceIp": gate.to_string(), "aws:VpcSourceIp": gate.to_string() } },
+        });
+        format!("\n    {statement}")
+    });
+    format!(
+        "Amazon S3: add this to the statements of the bucket's policy. It stops all writers but the gate. Without a VPC endpoint, \
+         write the gate's public address, which the job must not share. The job must not be able to change that policy:{}",
+        each.collect::<String>()
     )
 }
 
@@ -62,3 +140,4 @@ fn denying_policy(buckets: &[Location<'_>]) -> String {
 
 const WRITES: &str = "PutObject DeleteObject DeleteObjectVersion AbortMultipartUpload PutObjectTagging DeleteObjectTagging \
     PutBucketPolicy PutLifecycleConfiguration DeleteBucket";
+const BY_ACCOUNT: &str = "With a bucket in the URL and permanent keys in the environment, init can give a lock-down that spares other users.";

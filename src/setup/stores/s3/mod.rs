@@ -1,22 +1,30 @@
-//! Buckets of S3. The gate checks the job's signature, and signs with keys of its own. These are the job's at first, and
-//! the lock-down replaces them. A URL without a path gets a fence for each bucket.
+//! Buckets of S3. The gate checks the job's signature, and signs with keys of its own or with a role. Its keys are the
+//! job's at first, and the lock-down replaces them. A URL without a path gets a fence for each bucket.
+//!
+//! The gate can't check temporary keys. Such a job keeps its own signature, and the gate lends it nothing.
 
+mod keys;
 mod lock_down;
+mod own_signature;
 
 use std::io;
 use std::net::IpAddr;
 
-use super::drafting::{firewall, source_for_store, takes_any_password, upstream_tls};
-use super::location::{Location, fence};
+use self::keys::{KeyFiles, Signer};
+use super::drafting::{takes_any_password, upstream_tls};
+use super::location::{Location, fence, own_listeners};
 use crate::clients::aws::Keys;
 use crate::clients::http::{Login, s3_code};
 use crate::endpoint::Endpoint;
-use crate::setup::draft::{Draft, Yaml, yaml};
+use crate::setup::draft::existing::Listener;
+use crate::setup::draft::{Draft, Position, Yaml, yaml};
 
-/// The paths of two files with keys.
-struct KeyFiles {
-    access: String,
-    secret: String,
+/// The listener for some buckets.
+struct Entrance {
+    name: String,
+    /// The `HOST:PORT` at which the jobs reach it.
+    address: String,
+    signer: Signer,
 }
 
 /// The buckets have the same server. A job has one address for all of them.
@@ -27,56 +35,100 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
     for bucket in buckets {
         check(bucket).await?;
     }
-    let name = draft.unique("s3");
-    let keys = permanent_keys(draft, first);
-    let client = keys
-        .map(|keys| client(draft, &name, keys, &url.address()))
-        .transpose()?;
-    let mut upstream = yaml! { url: url.for_upstream(""), tls: upstream_tls(draft, url)? };
-    let lent = keys.filter(|_| !first.path.is_empty());
-    let lock_down = match lent {
-        Some(keys) => {
-            let files = KeyFiles::add(draft, &name, keys)?;
-            let own = yaml! { region: &*keys.region, host: url.host() }.and(files.keys());
-            upstream = upstream.with("credentials", yaml! { s3: own });
-            lock_down::with_own_user(buckets, keys.access_key(), &files)
-        }
-        None => format!(
-            "{}{}\nThis also closes STS, if that has the same port. With a bucket in the URL and permanent keys in the environment, init gives a lock-down that spares other users.",
-            firewall(&url.address(), &[source_for_store(url).await?]),
-            draft.warning_of_one_host()
-        ),
+    let keys = permanent_keys(draft, first)?;
+    // The `Host` that the job must sign, if the name of the local port won't do.
+    let host = match keys {
+        Some(_) => None,
+        None => own_signature::needed_host(draft, first).await?,
     };
-    let keys = yaml! {
-        s3: yaml! { domains: domains(draft, lent.and(Some(url))) },
-        clients: Vec::from_iter(client),
-        upstream: upstream,
-        rules: Vec::from_iter(buckets.iter().flat_map(|bucket| rules(draft, &name, bucket.path_or("{bucket}")))),
+    let own = own_listeners(draft, buckets).await?;
+    let entrance = match own.iter().find(|listener| has_login(listener, keys)) {
+        Some(listener) => extend(draft, listener, buckets),
+        None => add_listener(draft, buckets, keys, host.as_deref())?,
     };
-    let listener = draft.listener(&name, 8080, keys);
-    draft.via("AWS_ENDPOINT_URL", &url.without_path(), &listener, "");
-    let steps = &mut draft.steps;
-    steps.found.push(format!(
+    let via = match &host {
+        Some(host) => own_signature::by_proxy(draft, url, host, &entrance.address)?,
+        None => by_variable(draft, url, &entrance.address),
+    };
+    for bucket in buckets {
+        draft.ways.push(bucket.way(&entrance.name, &via, host.clone()));
+        draft.steps.stores.push(url.for_job("", bucket.path_or("BUCKET")));
+    }
+    draft.steps.found.push(format!(
         "S3{} at {}, with {}",
         if is_minio(first) { " (MinIO)" } else { "" },
         url.address(),
         Vec::from_iter(buckets.iter().map(|bucket| bucket.in_words("bucket"))).join(" and ")
     ));
-    steps.note(format!(
+    draft.steps.note(format!(
         "{}: the gate refuses writes outside the named buckets and folders.",
         url.address()
     ));
-    steps.stores.extend(
-        buckets
-            .iter()
-            .map(|bucket| url.for_job("", bucket.path_or("BUCKET"))),
-    );
-    steps.lock_down.push(lock_down);
+    let lock_down = lock_down::of(draft, buckets, keys, &entrance.signer).await?;
+    draft.steps.lock_down.push(lock_down);
     Ok(())
 }
 
-/// Under `--catch`, the job keeps the store's own name. That is safe only if the gate signs, because it then moves a
-/// bucket from the host into the path. The store itself may not look for one in the host.
+fn add_listener(
+    draft: &mut Draft,
+    buckets: &[Location<'_>],
+    keys: Option<&Keys>,
+    host: Option<&str>,
+) -> io::Result<Entrance> {
+    let url = buckets[0].url;
+    let name = draft.unique("s3");
+    let client = keys.map(|keys| client(draft, &name, keys, &url.address()));
+    let (signer, credentials) = Signer::add(draft, &name, keys, url)?;
+    let keys = yaml! {
+        s3: yaml! { domains: domains(draft, (keys.is_some() || host.is_some()).then_some(url)) },
+        clients: Vec::from_iter(client.transpose()?),
+        upstream: yaml! {
+            url: url.for_upstream(""),
+            host: host.filter(|_| !is_amazon(&buckets[0])),
+            tls: upstream_tls(draft, url)?,
+            credentials: credentials,
+        },
+        rules: rules(draft, &name, buckets),
+    };
+    let address = draft.listener(&name, 8080, keys);
+    Ok(Entrance {
+        name,
+        address,
+        signer,
+    })
+}
+
+fn extend(draft: &mut Draft, listener: &Listener, buckets: &[Location<'_>]) -> Entrance {
+    let rules = rules(draft, &listener.name, buckets);
+    Entrance {
+        name: listener.name.clone(),
+        address: draft.extend(listener, rules, Position::Last),
+        signer: Signer::of(listener),
+    }
+}
+
+/// Whether this is a listener for S3 that takes the job as it is now.
+fn has_login(listener: &Listener, keys: Option<&Keys>) -> bool {
+    let clients = listener.clients.as_array().map(Vec::as_slice).unwrap_or_default();
+    let mut files = clients
+        .iter()
+        .filter_map(|client| client["s3"]["access_key_file"].as_str());
+    let has =
+        |file, keys: &Keys| std::fs::read_to_string(file).is_ok_and(|key| key.trim() == keys.access_key());
+    listener.s3.is_object() && keys.map_or(clients.is_empty(), |keys| files.any(|file| has(file, keys)))
+}
+
+/// `AWS_ENDPOINT_URL` would send each other service to the gate too, also STS.
+fn by_variable(draft: &mut Draft, url: &Endpoint, listener: &str) -> String {
+    draft.steps.note(format!(
+        "S3: some tools ignore {VARIABLE}; docs/data-lake.md has their own settings. Only the lock-down of step 4 stops \
+         such a tool from writing past the gate."
+    ));
+    draft.via(VARIABLE, &url.without_path(), listener, "")
+}
+
+/// Under `--catch` or a proxy, the job keeps the store's own name. A store other than Amazon's may not look for a bucket in
+/// the host. So either the gate signs, and moves such a bucket into the path, or `upstream.host` refuses it.
 fn domains(draft: &Draft, store: Option<&Endpoint>) -> Vec<String> {
     let of_store = store.map(|url| url.server_name().to_ascii_lowercase());
     let mut names = Vec::from_iter(of_store.into_iter().chain(draft.host_name().map(str::to_owned)));
@@ -109,16 +161,22 @@ async fn check(bucket: &Location<'_>) -> io::Result<()> {
     Ok(())
 }
 
-fn permanent_keys<'p>(draft: &mut Draft, bucket: &'p Location<'_>) -> Option<&'p Keys> {
+fn permanent_keys<'p>(draft: &mut Draft, bucket: &'p Location<'_>) -> io::Result<Option<&'p Keys>> {
     let why = match &bucket.login {
-        Login::S3(keys) if !keys.are_temporary() => return Some(keys),
+        Login::S3(keys) if !keys.are_temporary() => return Ok(Some(keys)),
         Login::S3(_) => "the job's keys are temporary",
         Login::Anonymous | Login::Password { .. } => {
             "init has found no keys in AWS_ACCESS_KEY_ID or a profile"
         }
     };
+    if draft.wishes.role.is_some() {
+        return Err(io::Error::other(format!(
+            "the gate lends its role only to a job whose login it checks, but {why}; give the job permanent keys that may only \
+             read, or leave out the gate's role"
+        )));
+    }
     draft.note_no_login(&bucket.url.address(), why);
-    None
+    Ok(None)
 }
 
 fn client(draft: &mut Draft, listener: &str, keys: &Keys, store: &str) -> io::Result<Yaml> {
@@ -131,13 +189,17 @@ fn client(draft: &mut Draft, listener: &str, keys: &Keys, store: &str) -> io::Re
 }
 
 /// The holder of a whole bucket may also change its settings, or remove it.
-fn rules(draft: &mut Draft, listener: &str, pattern: &str) -> Vec<Yaml> {
-    let fence = fence(draft, listener, pattern);
-    let mut rule = |name, path: String| {
-        yaml! { name: draft.unique(name), match: yaml! { path: path } }.and(fence.clone())
-    };
-    let mut rules = vec![rule("job", format!("/{pattern}/{{*key}}"))];
-    rules.extend((!pattern.contains('/')).then(|| rule("bucket", format!("/{pattern}"))));
+fn rules(draft: &mut Draft, listener: &str, buckets: &[Location<'_>]) -> Vec<Yaml> {
+    let mut rules = Vec::new();
+    for bucket in buckets {
+        let pattern = bucket.path_or("{bucket}");
+        let fence = fence(draft, listener, pattern);
+        let mut rule = |name, path: String| {
+            yaml! { name: draft.unique(name), match: yaml! { path: path } }.and(fence.clone())
+        };
+        rules.push(rule("job", format!("/{pattern}/{{*key}}")));
+        rules.extend((!pattern.contains('/')).then(|| rule("bucket", format!("/{pattern}"))));
+    }
     rules
 }
 
@@ -145,15 +207,8 @@ fn is_minio(bucket: &Location<'_>) -> bool {
     bucket.server().starts_with("MinIO")
 }
 
-impl KeyFiles {
-    fn add(draft: &mut Draft, name: &str, keys: &Keys) -> io::Result<KeyFiles> {
-        Ok(KeyFiles {
-            access: draft.secret(&format!("{name}-access-key"), keys.access_key())?,
-            secret: draft.secret(&format!("{name}-secret-key"), keys.secret_key())?,
-        })
-    }
-
-    fn keys(&self) -> Yaml {
-        yaml! { access_key_file: &*self.access, secret_key_file: &*self.secret }
-    }
+fn is_amazon(bucket: &Location<'_>) -> bool {
+    bucket.server() == "AmazonS3"
 }
+
+const VARIABLE: &str = "AWS_ENDPOINT_URL_S3";

@@ -2,6 +2,7 @@
 //! own. The rules take only the job's accounts, and the server checks their passwords.
 //!
 //! The lock-down ties these accounts to the gate's address. The lock gets a database that the job still reaches directly.
+//! If the whole server is closed by its network, the lock needs another one.
 
 use std::io;
 
@@ -9,7 +10,8 @@ use super::{Database, Way, login_of};
 use crate::clients::{ClientError, Rejection};
 use crate::endpoint::{Endpoint, UrlError};
 use crate::setup::draft::{Draft, LockStep, Yaml, yaml};
-use crate::setup::stores::drafting::{check_store, grouped, upstream_tls};
+use crate::setup::stores::drafting::{check_store, firewall, grouped, source_for_store, upstream_tls};
+use crate::setup::trial;
 
 /// One account of the job at a server.
 pub(in crate::setup::stores) struct Account<'u> {
@@ -24,6 +26,8 @@ pub(in crate::setup::stores) struct Account<'u> {
     pub server: Endpoint,
     /// A database in which the login has worked.
     entrance: Option<String>,
+    /// Those of `databases` that the server lacks.
+    missing: Vec<String>,
 }
 
 impl<'u> Account<'u> {
@@ -47,6 +51,7 @@ impl<'u> Account<'u> {
                 databases: urls.iter().map(|url| url.login().place).collect(),
                 urls,
                 entrance: None,
+                missing: Vec::new(),
             };
             account.check_names().await?;
             account.choose_tls().await?;
@@ -111,6 +116,7 @@ impl<'u> Account<'u> {
                 Ok(()) => self.entrance = Some(database.clone()),
                 Err(error) if self.lacks_password(&error) => return Ok(()),
                 Err(error) if error.rejection() == Some(Rejection::NoDatabase) => {
+                    self.missing.push(database.clone());
                     draft
                         .steps
                         .note(format!("{store}: the database {database} doesn't exist yet."));
@@ -167,12 +173,43 @@ impl<'u> Account<'u> {
         )
     }
 
-    /// `product` is `None` if `init` can't log in.
-    pub fn add_steps(&self, draft: &mut Draft, listener: &str, product: Option<&str>, lock_down: &str) {
+    /// The rules for the databases of its URLs. The one in the resource's name needs none beside a rule for all databases.
+    pub fn named_rules(&self, draft: &mut Draft, fence: &Yaml, resource: Option<&str>) -> Vec<Yaml> {
+        let in_resource = resource.and_then(|name| Some(name.split_once('/')?.1));
+        let named = self
+            .databases
+            .iter()
+            .filter(|database| Some(&***database) != in_resource);
+        Vec::from_iter(named.map(|database| self.rule(draft, "job", Some(database)).and(fence.clone())))
+    }
+
+    /// The start of a rule for this account.
+    pub fn rule(&self, draft: &mut Draft, name: &str, database: Option<&str>) -> Yaml {
+        yaml! { name: draft.unique(name), match: yaml! { user: &*self.user, database: database } }
+    }
+
+    /// `listener` is its name and its address. `product` is `None` if `init` can't log in.
+    pub fn add_steps(&self, draft: &mut Draft, (name, listener): (&str, &str), product: Option<&str>) {
         let Account { user, server, .. } = self;
         for (url, database) in self.urls.iter().zip(&self.databases) {
-            draft.via("DATABASE_URL", url, listener, user);
+            let via = draft.via("DATABASE_URL", url, listener, user);
             draft.steps.stores.push(url.for_job(user, database));
+            // A database that doesn't exist yet is tried in another one.
+            let is_missing = self.missing.contains(database);
+            let tried = self
+                .entrance
+                .as_ref()
+                .map(|entrance| if is_missing { entrance } else { database });
+            draft.ways.extend(tried.map(|tried| {
+                trial::Way {
+                    listener: name.into(),
+                    via,
+                    store: self
+                        .database
+                        .with_account(&server.with_place(tried), &mut Vec::new()),
+                    host: None,
+                }
+            }));
         }
         let tls = match server.checks_certificate() {
             true => "",
@@ -191,10 +228,31 @@ impl<'u> Account<'u> {
             "{}: the gate takes only the job's account, and leaves its password to the server.",
             server.address()
         ));
+    }
+
+    /// Adds a lock-down that closes the server to this account.
+    pub fn lock_down(&self, draft: &mut Draft, steps: &str) {
         draft.steps.lock_down.push(format!(
-            "{lock_down}\nOther users keep their access. If another application logs in as {user}, give it a user of its own first.{}",
+            "{steps}\nOther users keep their access. If another application logs in as {}, give it a user of its own first.{}",
+            self.user,
             draft.warning_of_one_host()
         ));
+    }
+
+    /// Adds a lock-down that closes the whole server to other hosts.
+    pub async fn lock_down_network(&self, draft: &mut Draft) -> io::Result<()> {
+        let servers = Vec::from_iter(self.server.for_each_host().iter().map(Endpoint::address));
+        let mut allowed = vec![source_for_store(&self.server).await?];
+        // They replicate from each other.
+        for server in servers.iter().filter(|_| servers.len() > 1) {
+            allowed.extend(tokio::net::lookup_host(server).await?.map(|address| address.ip()));
+        }
+        allowed.sort_unstable();
+        allowed.dedup();
+        let steps = firewall(&servers.join(", "), &allowed) + draft.warning_of_one_host();
+        draft.steps.lock_down.push(steps);
+        draft.steps.closes_server = true;
+        Ok(())
     }
 
     pub fn lock_database(&self) -> String {
@@ -202,11 +260,11 @@ impl<'u> Account<'u> {
     }
 
     /// The first store with a place for the lock gets it.
-    pub fn offer_lock(&self, draft: &mut Draft, user: &str, statements: &str) {
+    pub fn offer_lock(&self, draft: &mut Draft, user: &str, client: &str, statements: &str) {
         draft.steps.lock.get_or_insert(LockStep {
             url: self.urls[0].for_job(user, &self.lock_database()),
             preparation: format!(
-                "Give the lock a database that stays open to the job. As the administrator of {}:\n    {statements}",
+                "Give the lock a database that stays open to the job. In {client}, as the administrator of {}:\n    {statements}",
                 self.server.address()
             ),
         });

@@ -1,12 +1,14 @@
 //! What PostgreSQL and MySQL share: the job's accounts in a draft, and the scratch table.
 
 mod account;
+mod neighbours;
 mod table;
 mod transaction;
 
 use async_trait::async_trait;
 
 pub(super) use self::account::Account;
+pub(super) use self::neighbours::Neighbours;
 pub(super) use self::table::Table;
 use super::Store;
 use crate::clients::ClientError;
@@ -15,6 +17,7 @@ use crate::hold::OwnPort;
 use crate::report::{Proof, Report};
 use crate::setup::guard::Product;
 use crate::setup::place::Gate;
+use crate::setup::trial::{self, Answers};
 use crate::wire::report::PROOF;
 
 #[async_trait(?Send)]
@@ -86,4 +89,26 @@ pub(super) async fn proof(database: &dyn Database, gate: &Gate) -> Result<Option
         Err(failure) => Err(failure.into()),
         Ok(_) => Ok(None),
     }
+}
+
+/// `question` gives one value that tells accounts and databases apart. Of several servers, the gate chooses one.
+pub(super) async fn read_both_ways(
+    database: &dyn Database,
+    way: &trial::Way,
+    port: &OwnPort,
+    question: &str,
+) -> Result<Answers, ClientError> {
+    let mut direct = Vec::new();
+    for server in way.store.for_each_host() {
+        direct.extend(
+            database
+                .run(Way::ToStore, &server, &[question])
+                .await
+                .into_iter()
+                .flatten(),
+        );
+    }
+    let through = Way::Through { port, question: None };
+    let through = database.run(through, &way.store, &[question]).await?.concat();
+    Ok(Answers { direct, through })
 }

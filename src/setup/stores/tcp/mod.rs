@@ -7,11 +7,12 @@ use async_trait::async_trait;
 use super::{Created, Data, Profile, Reception, Scratch, Store, Stranger};
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
-use crate::hold::Token;
+use crate::hold::{OwnPort, Token};
 use crate::report::Refusal;
 use crate::setup::draft::Draft;
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
+use crate::setup::trial::{Answers, Way};
 use crate::wire::destination::Answer;
 
 pub(super) struct Tcp;
@@ -29,6 +30,10 @@ impl Store for Tcp {
 
     async fn draft(&self, _: &mut Draft, _: &[&Endpoint]) -> io::Result<()> {
         Err(lacks("place to inspect").into())
+    }
+
+    async fn read_both_ways(&self, _: &Way, _: &OwnPort) -> Result<Answers, ClientError> {
+        Err(lacks("data to read"))
     }
 
     async fn write_directly(&self, _: &Probe<'_>) -> Result<Verdict, ClientError> {

@@ -1,20 +1,18 @@
-//! The demo's child processes and its folder. No process outlives the demo, not even if the demo is killed.
+//! The child processes and the folder of `demo` and `init`. No process outlives its parent, not even if that is killed.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{
-    Pid, Signal, WaitOptions, getppid, kill_process, set_parent_process_death_signal, wait,
-};
+use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 use crate::base::clock::wall_ms;
 use crate::cli::failed::Failed;
 
-/// How long anything in the demo may take before it counts as failed.
+/// How long anything may take before it counts as failed.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Adds what the system says to what can't be done.
@@ -28,17 +26,17 @@ pub fn this_program() -> Result<Command, Failed> {
     Ok(Command::new(program))
 }
 
-/// Starts a process. It is killed when its [`Child`] is dropped, and when the demo dies.
+/// Starts a process. It is killed when its [`Child`] is dropped, and when this process dies.
 pub fn start(command: &mut Command) -> Result<Child, Failed> {
-    let demo = rustix::process::getpid();
-    // In a group of its own, Ctrl-C in the terminal doesn't reach it: the demo ends its processes itself.
+    let parent = rustix::process::getpid();
+    // In a group of its own, Ctrl-C in the terminal doesn't reach it: the parent ends its processes itself.
     command.process_group(0).kill_on_drop(true);
     // SAFETY: between fork and exec only system calls are made, and nothing is allocated.
     unsafe {
         command.pre_exec(move || {
             set_parent_process_death_signal(Some(Signal::KILL))?;
-            // If the demo died before the call above, no signal will come.
-            match getppid() == Some(demo) {
+            // If the parent died before the call above, no signal will come.
+            match getppid() == Some(parent) {
                 true => Ok(()),
                 false => Err(std::io::ErrorKind::BrokenPipe.into()),
             }
@@ -57,7 +55,9 @@ pub fn start_logged(command: &mut Command, log: &Path) -> Result<Child, Failed> 
 }
 
 /// Sends a signal: SIGSTOP stops a process where it stands, SIGCONT lets it go on.
+#[cfg(feature = "demo")]
 pub fn signal(process: &Child, signal: Signal) -> Result<(), Failed> {
+    use rustix::process::{Pid, kill_process};
     // The child has not been waited for, so no other process can have its id.
     let id = process.id().and_then(|id| Pid::from_raw(id.cast_signed()));
     match id.map(|id| kill_process(id, signal)) {
@@ -92,8 +92,8 @@ pub async fn wait_for<T>(
 }
 
 /// Makes a folder that only this user can read.
-pub fn make_folder() -> Result<PathBuf, Failed> {
-    let name = format!("fencegate-demo-{}-{}", std::process::id(), wall_ms());
+pub fn make_folder(verb: &str) -> Result<PathBuf, Failed> {
+    let name = format!("fencegate-{verb}-{}-{}", std::process::id(), wall_ms());
     let path = std::env::temp_dir().join(name);
     let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
     made.map_err(because(format!("{} can't be made", path.display())))?;
@@ -101,6 +101,8 @@ pub fn make_folder() -> Result<PathBuf, Failed> {
 }
 
 /// Waits until all children have ended. Each was killed when its [`Child`] was dropped.
+#[cfg(feature = "demo")]
 pub fn wait_for_the_end() {
+    use rustix::process::{WaitOptions, wait};
     while wait(WaitOptions::empty()).is_ok() {}
 }

@@ -1,0 +1,156 @@
+//! The configuration that `init` writes or extends, and the files with its secrets. Unless all goes well, none of them stays.
+
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+use crate::cli::failed::Failed;
+use crate::config::as_written;
+use crate::setup::draft::Change;
+
+/// The files that this run has made. They are removed when this is dropped.
+#[derive(Default)]
+pub(super) struct NewFiles(Vec<PathBuf>);
+
+/// A text with changes, and these for people.
+pub(super) struct Changed {
+    pub text: String,
+    pub shown: String,
+}
+
+impl NewFiles {
+    pub(super) fn add(&mut self, path: &Path, text: &str, mode: u32) -> Result<fs::File, Failed> {
+        refuse_existing(path)?;
+        let mut options = OpenOptions::new();
+        let mut file = options
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(path)
+            .map_err(unwritten(path))?;
+        self.0.push(path.to_owned());
+        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+        written.map_err(unwritten(path))?;
+        Ok(file)
+    }
+
+    /// Replaces the file in one step, if it still has the text `before`. It keeps its owner, its mode, and a link to it.
+    pub(super) fn replace(&mut self, path: &Path, before: &str, after: &str) -> Result<(), Failed> {
+        let path = &path.canonicalize().map_err(unwritten(path))?;
+        let old = OpenOptions::new()
+            .write(true)
+            .open(path)
+            .map_err(unwritten(path))?;
+        // A second `init` waits here, and then finds another text.
+        old.lock().map_err(unwritten(path))?;
+        if read(path)? != before {
+            return Err(Failed::now(format!(
+                "{} has changed meanwhile; run init again. Nothing was written",
+                path.display()
+            )));
+        }
+        let beside = &path.with_added_extension(format!("{}.new", std::process::id()));
+        let new = self.add(beside, after, 0o600)?;
+        let like_old = old.metadata().and_then(|old| {
+            fchown(&new, Some(old.uid()), Some(old.gid()))?;
+            new.set_permissions(old.permissions())
+        });
+        like_old
+            .and_then(|()| fs::rename(beside, path))
+            .map_err(unwritten(path))
+    }
+
+    pub(super) fn keep(mut self) {
+        self.0.clear();
+    }
+}
+
+impl Drop for NewFiles {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|path| drop(fs::remove_file(path)));
+    }
+}
+
+pub(super) fn refuse_existing(path: &Path) -> Result<(), Failed> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(Failed::wrong(format!(
+            "{} exists, and init overwrites nothing; add to it with --add, or name another file with -o",
+            path.display()
+        ))),
+        Err(_) => Ok(()),
+    }
+}
+
+pub(super) fn read(path: &Path) -> Result<String, Failed> {
+    fs::read_to_string(path).map_err(|error| {
+        let cure = match error.kind() {
+            io::ErrorKind::InvalidData => "save it as UTF-8",
+            _ => "name the gate's file with -o, or leave out --add for a new one",
+        };
+        Failed::wrong(format!("{} can't be read: {error}; {cure}", path.display()))
+    })
+}
+
+/// Makes the changes, and sees that nothing else has changed with them.
+pub(super) fn changed(path: &Path, before: &str, changes: &[Change]) -> Result<Changed, Failed> {
+    let unfit = || {
+        Failed::now(format!(
+            "{} can't be changed without changing its meaning; write locks, listeners and the job's rules as plain lists, \
+             without an anchor or an alias. Nothing was written",
+            path.display()
+        ))
+    };
+    let mut values = as_written(before).ok_or_else(unfit)?;
+    let (mut text, mut shown) = (before.to_owned(), Vec::new());
+    for change in changes {
+        let after = change.in_text(&text).ok_or_else(unfit)?;
+        change.in_values(&mut values);
+        shown.extend(difference(&text, &after));
+        text = after;
+    }
+    match as_written(&text) == Some(values) {
+        true => Ok(Changed {
+            text,
+            shown: shown.join("\n"),
+        }),
+        false => Err(unfit()),
+    }
+}
+
+/// The lines between the common start and the common end of two texts. None is indented like a step.
+fn difference(before: &str, after: &str) -> Vec<String> {
+    let [before, after] = [before, after].map(|text| Vec::from_iter(text.lines()));
+    let start = before
+        .iter()
+        .zip(&after)
+        .take_while(|(one, other)| one == other)
+        .count();
+    let [before, after] = [&before[start..], &after[start..]];
+    let from_end = before.iter().rev().zip(after.iter().rev());
+    let end = from_end.take_while(|(one, other)| one == other).count();
+    let mut lines = vec![format!("@@ line {}", start + 1)];
+    for (sign, text) in [('-', before), ('+', after)] {
+        lines.extend(
+            text[..text.len() - end]
+                .iter()
+                .map(|line| format!("{sign} {line}")),
+        );
+    }
+    lines
+}
+
+fn unwritten(path: &Path) -> impl FnOnce(io::Error) -> Failed {
+    move |error| Failed::now(format!("{} can't be written: {error}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::difference;
+
+    #[test]
+    fn a_difference_has_only_the_changed_lines() {
+        assert_eq!(difference("a\nb\n", "a\nc\nb\n"), ["@@ line 2", "+ c"]);
+        assert_eq!(difference("a\na\n", "a\n"), ["@@ line 2", "- a"]);
+    }
+}

@@ -1,0 +1,265 @@
+//! `fencegate init`: reads the URLs, tries what `setup/` drafts for them, writes the files, and prints the next commands.
+
+mod adding;
+mod file;
+mod trial;
+
+use std::collections::HashSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use ipnet::IpNet;
+
+use self::file::{Changed, NewFiles};
+use super::failed::{Failed, print};
+use super::text::plain;
+use crate::clients::aws::{Source, StsUrl, WebIdentity, split_words};
+use crate::config::Problem;
+use crate::endpoint::{Endpoint, variable_os};
+use crate::gate::Config;
+use crate::protocols;
+use crate::setup::draft::existing::Existing;
+use crate::setup::draft::{Draft, LockDown, Start, Wishes};
+use crate::setup::guard::{NamedGuard, Pattern, TableName, WrongName};
+use crate::setup::init::{add_all, is_one_database, read};
+
+#[derive(clap::Args)]
+pub(super) struct Arguments {
+    /// Each store, as the job names it: postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, redis://HOST, or
+    /// http(s)://HOST/BUCKET or /FOLDER. Passwords and keys come from the job's usual variables.
+    #[arg(required = true, value_name = "STORE_URL")]
+    stores: Vec<String>,
+    /// The configuration. Without --add, it must not exist.
+    #[arg(short, long, value_name = "FILE", default_value = "fence.yaml")]
+    output: PathBuf,
+    /// Add a job to the existing configuration, or more stores to the job of --name. Comments and edits stay.
+    #[arg(long)]
+    add: bool,
+    /// The name of the job's lock. The gate then refuses the tokens of other locks.
+    #[arg(long, value_name = "NAME", value_parser = lock_name)]
+    name: Option<String>,
+    /// For a service with one pool and a lock for each row: a table and the name of a row's lock, as
+    /// `orders=order/{id}`. Give it once for each table. Each transaction then sends its own token.
+    #[arg(long, value_name = "TABLE=PATTERN", value_parser = guarded_table, conflicts_with = "name")]
+    guard: Vec<(TableName, Pattern)>,
+    /// The hosts of the job, as names, addresses or networks. The gate refuses all others. If left out, only this host.
+    #[arg(long, value_name = "HOST[,HOST...]", value_delimiter = ',', value_parser = networks)]
+    jobs: Vec<Vec<IpNet>>,
+    /// The certificate for TLS between the job and the gate. It needs this host's address or name.
+    #[arg(long, value_name = "FILE", requires = "tls_key")]
+    tls_cert: Option<PathBuf>,
+    /// The private key of that certificate.
+    #[arg(long, value_name = "FILE", requires = "tls_cert")]
+    tls_key: Option<PathBuf>,
+    /// How the stores are closed to the job [default: network for a store that is seen to be hosted, else account].
+    #[arg(long, value_name = "WAY")]
+    lock_down: Option<LockDown>,
+    #[command(flatten)]
+    role: Role,
+}
+
+/// Where the gate gets its own keys for S3.
+#[derive(clap::Args)]
+struct Role {
+    /// The gate uses this role for S3, by web identity.
+    #[arg(long = "role", value_name = "ARN", requires_all = ["role_token", "sts"])]
+    arn: Option<String>,
+    /// The file with the gate's web identity token.
+    #[arg(long, value_name = "FILE", requires = "arn")]
+    role_token: Option<PathBuf>,
+    /// Where the gate gets the role's keys, as https://sts.eu-west-1.amazonaws.com.
+    #[arg(long, value_name = "URL", requires = "arn", value_parser = StsUrl::parse)]
+    sts: Option<StsUrl>,
+    /// The gate gets its keys for S3 from this command, as the AWS tools do. No shell runs it.
+    #[arg(long, value_name = "COMMAND", conflicts_with = "arn", value_parser = command)]
+    credential_process: Option<Source>,
+}
+
+/// The file that `--add` extends.
+struct Before {
+    text: String,
+    config: Config,
+    warnings: Vec<Problem>,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
+    let output = &arguments.output;
+    let before = match arguments.add {
+        true => Some(Before::read(output)?),
+        false => file::refuse_existing(output).map(|()| None)?,
+    };
+    let runtime = super::runtime()?;
+    let mut draft = runtime.block_on(arguments.draft(before.as_ref()))?;
+    let mut files = NewFiles::default();
+    for (path, secret) in &draft.secrets {
+        files.add(Path::new(path), &format!("{secret}\n"), 0o600)?;
+    }
+    let changed = before
+        .as_ref()
+        .map(|before| file::changed(output, &before.text, &draft.take_changes()));
+    let changed = changed.transpose()?;
+    let text = changed
+        .as_ref()
+        .map_or_else(|| draft.configuration(), |changed| changed.text.clone());
+    let (config, mut warnings) = checked(output, &text)?;
+    if let Some(before) = &before {
+        adding::refuse_shared_names(&before.config, &config)?;
+        warnings.retain(|new| before.warnings.iter().all(|old| old.message != new.message));
+    }
+    runtime.block_on(trial::run(&draft, &text))?;
+    let start = match &before {
+        Some(before) => files
+            .replace(output, &before.text, &text)
+            .map(|()| adding::start_of(output, &config))?,
+        None => files.add(output, &text, 0o644).map(|_| Start::Serve)?,
+    };
+    files.keep();
+    warnings
+        .iter()
+        .for_each(|warning| eprintln!("warning: {warning}"));
+    let change = changed.as_ref().map(|Changed { shown, .. }| &**shown);
+    print(&Vec::from_iter(draft.next_steps(output, change, &start).lines().map(plain)).join("\n"))
+}
+
+impl Arguments {
+    async fn draft(&self, before: Option<&Before>) -> Result<Draft, Failed> {
+        let stores = self.stores()?;
+        let draft = match before {
+            Some(before) => Existing::read(before.config.as_json())
+                .and_then(|existing| Draft::beside(existing, &self.output, self.wishes())),
+            None => Draft::new(&self.output, self.wishes()),
+        };
+        let mut draft = draft.map_err(|error| match error.kind() {
+            io::ErrorKind::InvalidInput => Failed::wrong(error.to_string()),
+            _ => Failed::now(error.to_string()),
+        })?;
+        let has_password = stores.iter().any(Endpoint::has_written_password);
+        let added = add_all(&mut draft, stores).await;
+        added.map_err(|stopped| Failed::now(plain(&format!("{stopped}. Nothing was written"))))?;
+        if draft.wishes.role.is_some() && !draft.uses_role {
+            return Err(Failed::wrong(
+                "the gate's role is for a new listener of S3, and these URLs need none. Nothing was written",
+            ));
+        }
+        if has_password {
+            draft.steps.note(
+                "The commands below lack the passwords of your URLs. Put them back into each URL, unless the job and fencegate \
+                 find them in PGPASSWORD, MYSQL_PWD, REDISCLI_AUTH or FENCEGATE_STORE_PASSWORD.",
+            );
+        }
+        Ok(draft)
+    }
+
+    fn stores(&self) -> Result<Vec<Endpoint>, Failed> {
+        let mut stores = Vec::new();
+        for (number, text) in (1..).zip(&self.stores) {
+            let store = read(text.trim(), &stores);
+            stores.push(store.map_err(|why| Failed::wrong(format!("store {number}: {why}")))?);
+        }
+        if !self.guard.is_empty() && !is_one_database(&stores) {
+            return Err(Failed::wrong(
+                "with --guard, name one store: the database in PostgreSQL or MySQL that has these tables",
+            ));
+        }
+        refuse_repeated(&self.guard)?;
+        Ok(stores)
+    }
+
+    fn wishes(&self) -> Wishes {
+        Wishes {
+            lock_name: self.name.clone(),
+            jobs: self.jobs.concat(),
+            tls: self.tls_cert.clone().zip(self.tls_key.clone()),
+            guards: self.guard.clone(),
+            lock_down: self.lock_down,
+            role: self
+                .role
+                .credential_process
+                .clone()
+                .or_else(|| self.role.web_identity()),
+        }
+    }
+}
+
+impl Role {
+    fn web_identity(&self) -> Option<Source> {
+        let sts_url = self.sts.clone()?;
+        let authority = variable_os("AWS_CA_BUNDLE").or_else(|| variable_os("SSL_CERT_FILE"));
+        Some(Source::WebIdentity(WebIdentity {
+            role_arn: self.arn.clone()?,
+            token_file: self.role_token.clone()?,
+            ca_file: authority.filter(|_| sts_url.has_tls()).map(Into::into),
+            sts_url,
+            session_name: None,
+            duration: None,
+        }))
+    }
+}
+
+impl Before {
+    fn read(path: &Path) -> Result<Before, Failed> {
+        let text = file::read(path)?;
+        let (config, warnings) = parse(path, &text).map_err(Failed::wrong)?;
+        Ok(Before {
+            text,
+            config,
+            warnings,
+        })
+    }
+}
+
+fn checked(path: &Path, text: &str) -> Result<(Config, Vec<Problem>), Failed> {
+    parse(path, text).map_err(|problems| {
+        Failed::wrong(format!(
+            "{problems}\nThese URLs give no valid configuration. Nothing was written"
+        ))
+    })
+}
+
+fn parse(path: &Path, text: &str) -> Result<(Config, Vec<Problem>), String> {
+    let parsed = protocols::parse(&path.display().to_string(), text, &|name| {
+        std::env::var(name).ok()
+    });
+    parsed.map_err(|problems| problems.to_string())
+}
+
+/// A program in a folder gets its whole path, because the gate may start in another one.
+fn command(text: &str) -> Result<Source, &'static str> {
+    let mut words = split_words(text).ok_or("it is empty, or has a quote or a backslash without an end")?;
+    if words[0].contains('/') {
+        words[0] =
+            crate::setup::draft::whole_path(Path::new(&words[0])).map_err(|_| "give its whole path")?;
+    }
+    Ok(Source::Process(words))
+}
+
+fn refuse_repeated(guards: &[(TableName, Pattern)]) -> Result<(), Failed> {
+    let mut seen = HashSet::new();
+    match guards.iter().find(|(table, _)| !seen.insert(table.to_string())) {
+        Some((table, _)) => Err(Failed::wrong(format!(
+            "--guard names {table} twice, but a table has only one pattern"
+        ))),
+        None => Ok(()),
+    }
+}
+
+fn guarded_table(text: &str) -> Result<(TableName, Pattern), WrongName> {
+    let NamedGuard { table, pattern } = text.parse()?;
+    Ok((table, pattern.ok_or(WrongName::NoPattern)?))
+}
+
+fn lock_name(text: &str) -> Result<String, &'static str> {
+    let is_plain = |sign: char| sign.is_alphanumeric() || "-_./:".contains(sign);
+    (!text.is_empty() && text.chars().all(is_plain))
+        .then(|| text.to_owned())
+        .ok_or("use letters, digits and - _ . / :")
+}
+
+fn networks(text: &str) -> io::Result<Vec<IpNet>> {
+    match text.trim().parse::<IpNet>() {
+        Ok(network) => Ok(vec![network.trunc()]),
+        Err(_) => Ok(std::net::ToSocketAddrs::to_socket_addrs(&(text.trim(), 0))?
+            .map(|address| address.ip().into())
+            .collect()),
+    }
+}

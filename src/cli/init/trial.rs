@@ -1,0 +1,136 @@
+//! Runs a gate for the trial of a draft. It has the draft's listeners at other ports, takes only this host, and keeps its
+//! marks in memory. So a gate that runs with the same file is not disturbed.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::path::Path;
+
+use hyper::Request;
+use serde_json::{Value, json};
+
+use crate::cli::failed::Failed;
+use crate::cli::process::{because, make_folder, start_logged, this_program, wait_for};
+use crate::cli::text::plain;
+use crate::config::as_written;
+use crate::net::{Stream, ask, dial};
+use crate::setup::draft::Draft;
+
+/// The settings of the trial's gate, and its addresses.
+struct Trial {
+    settings: Value,
+    admin: SocketAddr,
+    /// That of each listener, by its name.
+    ports: BTreeMap<String, u16>,
+}
+
+/// `text` is the whole configuration that is about to be written.
+pub(super) async fn run(draft: &Draft, text: &str) -> Result<(), Failed> {
+    if draft.ways.is_empty() {
+        return Ok(());
+    }
+    let folder = make_folder("init")?;
+    let log = folder.join("gate.log");
+    let outcome = with_gate(draft, text, &folder, &log).await;
+    let _stays_in_tmp = std::fs::remove_dir_all(&folder);
+    outcome.map_err(|failed| {
+        let lines = Vec::from_iter(failed.message.lines().map(plain));
+        Failed::now(lines.join("\n") + "\nNothing was written")
+    })
+}
+
+async fn with_gate(draft: &Draft, text: &str, folder: &Path, log: &Path) -> Result<(), Failed> {
+    let mut tries_left = 3;
+    let (trial, _gate) = loop {
+        let trial = Trial::new(draft, text).map_err(because("no port is free for a trial"))?;
+        let file = folder.join("trial.yaml");
+        std::fs::write(&file, trial.settings.to_string())
+            .map_err(because("a trial needs a file in TMPDIR"))?;
+        let mut command = this_program()?;
+        command
+            .args(["serve", "-c"])
+            .arg(&file)
+            .env_remove("NOTIFY_SOCKET");
+        let mut gate = start_logged(&mut command, log)?;
+        let is_ready = async || is_ready(trial.admin).await.ok().filter(|is_ready| *is_ready);
+        match wait_for("the gate of the trial", &mut gate, log, is_ready).await {
+            Ok(_) => break (trial, gate),
+            // Another program may have taken one of its ports.
+            Err(_) if tries_left > 0 && gate.id().is_none() => tries_left -= 1,
+            Err(failed) => return Err(failed),
+        }
+    };
+    for way in &draft.ways {
+        if let Err(unlike) = way.compare(draft, trial.ports[&way.listener]).await {
+            let said = std::fs::read_to_string(log).unwrap_or_default();
+            let last = said
+                .lines()
+                .last()
+                .map(|line| format!("\nThe gate's last warning: {line}"));
+            return Err(Failed::now(format!(
+                "{unlike}. {CURE}{}",
+                last.unwrap_or_default()
+            )));
+        }
+    }
+    Ok(())
+}
+
+impl Trial {
+    fn new(draft: &Draft, text: &str) -> io::Result<Trial> {
+        let whole = as_written(text).ok_or(io::ErrorKind::InvalidData)?;
+        // They stay open until all are chosen, so that no port comes twice.
+        let mut sockets = Vec::new();
+        let mut free_address = |ip: IpAddr| {
+            sockets.push(TcpListener::bind((ip, 0))?);
+            sockets[sockets.len() - 1].local_addr()
+        };
+        let (mut listeners, mut ports) = (Vec::new(), BTreeMap::new());
+        for name in draft.ways.iter().map(|way| &way.listener) {
+            let mut all = whole["listeners"].as_array().into_iter().flatten();
+            if !ports.contains_key(name) {
+                let listener = all
+                    .find(|one| one["name"] == **name)
+                    .ok_or(io::ErrorKind::NotFound)?;
+                let bind = free_address(draft.ip)?;
+                listeners.push(for_this_host(listener.clone(), bind));
+                ports.insert(name.clone(), bind.port());
+            }
+        }
+        let admin = free_address(Ipv4Addr::LOCALHOST.into())?;
+        let settings = json!({
+            "version": 1,
+            "store": { "kind": "memory" },
+            "admin": { "bind": admin.to_string() },
+            "log": { "level": "warn" },
+            "listeners": listeners,
+        });
+        Ok(Trial {
+            settings,
+            admin,
+            ports,
+        })
+    }
+}
+
+/// The listener without the demands that only the job's hosts can meet.
+fn for_this_host(mut listener: Value, bind: SocketAddr) -> Value {
+    listener["bind"] = bind.to_string().into();
+    listener["allow"] = json!({ "cidr": [bind.ip().to_string()] });
+    for (map, key) in [("/tls", "client_ca_file"), ("/upstream/credentials", "allow")] {
+        if let Some(map) = listener.pointer_mut(map).and_then(Value::as_object_mut) {
+            map.remove(key);
+        }
+    }
+    listener
+}
+
+async fn is_ready(admin: SocketAddr) -> io::Result<bool> {
+    let request = Request::get("/readyz").header("host", admin.to_string());
+    let request = request.body(Default::default()).map_err(io::Error::other)?;
+    let answer = ask(Stream::tcp(dial(admin).await?), request, 1 << 16).await?;
+    Ok(answer.status().is_success())
+}
+
+const CURE: &str = "The job would get the same. Name the one server that takes its writes, with the host name and the options for TLS \
+    that the job has, and let the store treat the gate's requests as it treats the job's";

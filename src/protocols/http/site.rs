@@ -1,0 +1,134 @@
+//! `upstream.host`: the gate asks for one site of a server that has several, whatever name its client has used.
+//!
+//! A store compares the URLs in some fields with `Host`, so these get the site's name too. The site's own URLs in an
+//! answer would lead the client past the gate, so they lose their scheme and host. Bodies stay as they are.
+
+use super::answer::Answer;
+use crate::base::Reason;
+use crate::base::url::Host;
+use crate::wire::http1::trailer_fields;
+
+/// The name and the scheme under which the backend is asked.
+#[derive(Clone, Copy)]
+pub(super) struct Site<'s> {
+    /// `NAME` or `NAME:PORT`.
+    pub(super) host: &'s str,
+    pub(super) has_tls: bool,
+    /// The clients' signatures cover `Host`, so they must name the site themselves.
+    pub(super) is_signed: bool,
+}
+
+impl Site<'_> {
+    /// Changes a head that the gate has written. Its client has named the gate as `gate`.
+    ///
+    /// # Errors
+    /// The client has signed for another site, or for a bucket in the host.
+    pub(super) fn name_in(self, head: &mut Vec<u8>, gate: &str) -> Result<(), Answer> {
+        if self.is_signed {
+            return match after_host(&format!("http://{gate}"), self.host) {
+                Some("") => Ok(()),
+                _ => Err(Answer::new(Reason::NotAllowed, OTHER_HOST)),
+            };
+        }
+        let own = format!("{}://{}", if self.has_tls { "https" } else { "http" }, self.host);
+        let renamed = |url: &str| Some(format!("{own}{}", after_host(url, gate)?));
+        let changed = with_fields(head, |name, value| match name {
+            "host" => Some(self.host.to_owned()),
+            "if" => {
+                let pieces = value.split('<').map(|url| renamed(url).unwrap_or(url.into()));
+                Some(Vec::from_iter(pieces).join("<"))
+            }
+            // A rule can take the second place of a move from any field.
+            _ => renamed(value),
+        });
+        if let Some(changed) = changed {
+            head.clear();
+            head.extend_from_slice(&changed);
+        }
+        Ok(())
+    }
+
+    /// The head of an answer with paths in place of the site's URLs. `None` if it has none.
+    pub(super) fn without_name(self, head: &[u8]) -> Option<Vec<u8>> {
+        with_fields(head, |name, value| {
+            if !matches!(name, "location" | "content-location") {
+                return None;
+            }
+            // After two slashes, a client would read a host.
+            let rest = after_host(value, self.host).filter(|rest| !rest.starts_with("//"))?;
+            Some(format!("/{}", rest.strip_prefix('/').unwrap_or(rest)))
+        })
+    }
+}
+
+/// The head with a new value in each field for which `change` has one. It gets the name in small letters.
+fn with_fields(head: &[u8], change: impl Fn(&str, &str) -> Option<String>) -> Option<Vec<u8>> {
+    let mut lines = head.split_inclusive(|byte| *byte == b'\n');
+    let mut changed = Vec::with_capacity(head.len() + 64);
+    changed.extend_from_slice(lines.next()?);
+    let mut differs = false;
+    for line in lines {
+        let new = trailer_fields(line).next().and_then(|(name, value)| {
+            let value = change(&name.to_ascii_lowercase(), str::from_utf8(value).ok()?)?;
+            Some(format!("{name}: {value}\r\n"))
+        });
+        differs |= new.is_some();
+        changed.extend_from_slice(new.as_ref().map_or(line, String::as_bytes));
+    }
+    differs.then_some(changed)
+}
+
+/// What follows the host, if the text begins with a URL of this host. Behind a proxy, a URL can have either scheme.
+fn after_host<'u>(url: &'u str, host: &str) -> Option<&'u str> {
+    let (scheme, after) = url.split_once("://")?;
+    let (_, usual_port) = [("http", 80), ("https", 443)]
+        .into_iter()
+        .find(|(name, _)| scheme.eq_ignore_ascii_case(name))?;
+    let (named, rest) = after.split_at(after.find(['/', '?', '#', '>']).unwrap_or(after.len()));
+    let address = |host| Some(Host::read(host)?.address(usual_port));
+    address(named)?
+        .eq_ignore_ascii_case(&address(host)?)
+        .then_some(rest)
+}
+
+const OTHER_HOST: &str = "the request must have the store's name in Host, as in upstream.host, and the bucket in its path; \
+    use the gate as an HTTP proxy, or hold --catch";
+
+#[cfg(test)]
+mod tests {
+    use super::Site;
+
+    const SITE: Site<'_> = Site {
+        host: "files.test",
+        has_tls: true,
+        is_signed: false,
+    };
+
+    #[test]
+    fn a_request_names_the_site_wherever_it_has_named_the_gate() {
+        let request = |host: &str, url: &str| {
+            format!(
+                "MOVE /a HTTP/1.1\r\nhost: {host}\r\nDestination: {url}/b\r\nIf: <{url}/a> (<urn:1>) <http://other/c>\r\n\
+                 Referer: http://gate:80800/\r\n\r\n"
+            )
+        };
+        let mut head = request("gate:8080", "HTTP://Gate:8080").into_bytes();
+        SITE.name_in(&mut head, "gate:8080").unwrap();
+        assert_eq!(head, request("files.test", "https://files.test").as_bytes());
+    }
+
+    #[test]
+    fn only_the_sites_own_urls_become_paths() {
+        for (location, wanted) in [
+            ("https://files.test/a/?b", Some("/a/?b")),
+            ("http://FILES.test:80", Some("/")),
+            ("https://files.test//other/a", None),
+            ("https://files.test:444/a", None),
+            ("https://files.test@other/a", None),
+            ("/a", None),
+        ] {
+            let head = |location| format!("HTTP/1.1 301 \r\nLocation: {location}\r\n\r\n").into_bytes();
+            assert_eq!(SITE.without_name(&head(location)), wanted.map(head), "{location}");
+        }
+    }
+}

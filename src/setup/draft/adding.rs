@@ -1,0 +1,163 @@
+//! What `--add` changes in a draft. A new job gets listeners of its own, so that neither job gains the other's hosts or
+//! logins. A job's further folders and databases go into the listener that it has for their server.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::Path;
+
+use ipnet::IpNet;
+
+use super::edit::{Change, Kind, List};
+use super::existing::{Existing, Listener, Owner};
+use super::{Draft, GateTls, Wishes, Yaml};
+
+impl Draft {
+    /// A draft of what is to be added to this file.
+    pub fn beside(existing: Existing, output: &Path, mut wishes: Wishes) -> io::Result<Draft> {
+        let owner = wishes.owner();
+        let own = existing
+            .of_owner(&owner)
+            .next()
+            .filter(|_| owner != Owner::Service);
+        if let (None, Owner::Unnamed, Some([first, ..])) = (own, &owner, existing.locks.as_deref()) {
+            return Err(io::Error::other(format!(
+                "say with --name whose store this is: {} or another lock of the file, or a new one",
+                first.lock
+            )));
+        }
+        let is_known_job = own.is_some();
+        if let Some(allow) = own.and_then(|own| own.allow.as_ref()) {
+            inherit_hosts(&mut wishes.jobs, &allow.cidr)?;
+        }
+        let mut draft = Draft::empty(output, wishes)?;
+        // The gate's certificate is as good for a new listener.
+        let tls = own
+            .into_iter()
+            .chain(&existing.listeners)
+            .find_map(|one| one.tls.as_ref());
+        if let (None, Some(tls)) = (&draft.tls, tls) {
+            let read = GateTls::read(&tls.cert_file, &tls.key_file, draft.ip);
+            draft.tls = Some(read.map_err(|error| {
+                io::Error::other(format!(
+                    "the file's listeners have TLS, but {error}; name another with --tls-cert and --tls-key"
+                ))
+            })?);
+        }
+        draft.is_known_job = is_known_job;
+        draft.existing = existing;
+        draft.reserve_names();
+        Ok(draft)
+    }
+
+    fn reserve_names(&mut self) {
+        let Existing {
+            listeners,
+            locks,
+            admin,
+        } = &self.existing;
+        let binds = listeners
+            .iter()
+            .map(|one| &one.bind)
+            .chain(admin.iter().map(|admin| &admin.bind));
+        let ports = binds.filter_map(|bind| bind.rsplit(':').next());
+        let of_rules = listeners.iter().flat_map(Listener::rules).map(|rule| &*rule.name);
+        let of_locks = locks.iter().flatten().map(|lock| &*lock.name);
+        // A new resource's name begins with that of its listener.
+        let resources = listeners
+            .iter()
+            .flat_map(Listener::fenced)
+            .filter_map(|rule| rule.resource());
+        let starts = resources.filter_map(|resource| resource.split('/').next());
+        let names = listeners
+            .iter()
+            .map(|one| &*one.name)
+            .chain(ports)
+            .chain(of_rules);
+        self.taken
+            .extend(names.chain(of_locks).chain(starts).map(str::to_owned));
+    }
+
+    /// Whose tokens the new rules compare.
+    pub fn owner(&self) -> Owner {
+        self.wishes.owner()
+    }
+
+    /// Whether a rule with this owner belongs to the job of this draft. Two services are never the same.
+    pub fn owns(&self, owner: &Owner) -> bool {
+        *owner == self.owner() && *owner != Owner::Service
+    }
+
+    /// Whether the job has this listener for itself alone.
+    pub fn has_alone(&self, listener: &Listener) -> bool {
+        listener.fenced().next().is_some() && listener.fenced().all(|rule| self.owns(&rule.owner))
+    }
+
+    /// Adds rules to a listener of the file. Returns the `HOST:PORT` at which the jobs reach it.
+    pub fn extend(&mut self, listener: &Listener, rules: Vec<Yaml>, place: Position) -> String {
+        self.changes.push(Change {
+            list: List::Rules(listener.index),
+            kind: match place {
+                Position::First => Kind::Prepend(rules),
+                Position::Last => Kind::Append(rules),
+            },
+        });
+        let bind = listener.bind.parse::<SocketAddr>().ok();
+        let ip = bind.map(|bind| bind.ip()).filter(|ip| !ip.is_unspecified());
+        let port = listener
+            .bind
+            .rsplit(':')
+            .next()
+            .and_then(|port| port.parse().ok());
+        self.address_for_jobs(SocketAddr::new(ip.unwrap_or(self.ip), port.unwrap_or_default()))
+    }
+
+    /// Removes rules from a listener of the file. This must come before its other changes.
+    pub fn remove_rules(&mut self, listener: &Listener, indexes: &[usize]) {
+        self.changes.extend(indexes.iter().rev().map(|index| Change {
+            list: List::Rules(listener.index),
+            kind: Kind::Remove(*index),
+        }));
+    }
+
+    /// All changes of the file, in the order in which they must be made.
+    pub fn take_changes(&mut self) -> Vec<Change> {
+        let lists = [
+            (List::Locks, self.locks()),
+            (List::Listeners, self.listeners.clone()),
+        ];
+        let new = lists.into_iter().filter(|(_, items)| !items.is_empty());
+        let mut changes = std::mem::take(&mut self.changes);
+        changes.extend(new.map(|(list, items)| Change {
+            list,
+            kind: Kind::Append(items),
+        }));
+        changes
+    }
+}
+
+/// Where new rules stand among those of a listener.
+#[derive(Clone, Copy)]
+pub(crate) enum Position {
+    First,
+    Last,
+}
+
+/// A job has the same hosts at all its listeners.
+fn inherit_hosts(jobs: &mut Vec<IpNet>, written: &[String]) -> io::Result<()> {
+    let network = |text: &String| {
+        text.parse()
+            .or(text.parse::<std::net::IpAddr>().map(IpNet::from))
+            .ok()
+    };
+    let known = Vec::from_iter(written.iter().filter_map(network));
+    if let Some(new) = jobs
+        .iter()
+        .find(|new| !known.iter().any(|known| known.contains(*new)))
+    {
+        return Err(io::Error::other(format!(
+            "the file has this job without the host {new}; leave out --jobs, and add the host to allow.cidr of the job's listeners"
+        )));
+    }
+    *jobs = known;
+    Ok(())
+}

@@ -1,0 +1,264 @@
+//! The file that `init --add` extends: which job has which data there. A job is known by its lock.
+//!
+//! Whatever may be the same data counts as the same, because two fences for one resource protect nothing.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::net::lookup_host;
+
+use crate::base::url::{Host, Parts};
+use crate::endpoint::{Protocol, SCHEMES};
+
+/// The settings as a gate shows them, with all defaults. For a new file, it is empty.
+#[derive(Default, Deserialize)]
+pub(crate) struct Existing {
+    #[serde(default)]
+    pub(super) listeners: Vec<Listener>,
+    #[serde(default)]
+    pub(super) locks: Option<Vec<Lock>>,
+    pub(super) admin: Option<Admin>,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Admin {
+    pub bind: String,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Lock {
+    pub name: String,
+    pub lock: String,
+    pub resource: String,
+}
+
+#[derive(Clone, Deserialize)]
+pub(crate) struct Listener {
+    /// Its place in the file's list.
+    #[serde(skip)]
+    pub(super) index: usize,
+    pub name: String,
+    pub(super) bind: String,
+    pub(super) protocol: String,
+    pub(super) allow: Option<Allow>,
+    pub(super) tls: Option<Tls>,
+    pub upstream: Value,
+    #[serde(default)]
+    pub clients: Value,
+    #[serde(default)]
+    pub s3: Value,
+    rules: Option<Vec<Rule>>,
+}
+
+#[derive(Clone, Deserialize)]
+pub(super) struct Allow {
+    pub cidr: Vec<String>,
+}
+
+#[derive(Clone, Deserialize)]
+pub(super) struct Tls {
+    pub cert_file: PathBuf,
+    pub key_file: PathBuf,
+}
+
+#[derive(Clone, Deserialize)]
+pub(crate) struct Rule {
+    pub name: String,
+    #[serde(default, rename = "match")]
+    conditions: Value,
+    action: Option<String>,
+    #[serde(default)]
+    resource: Value,
+    #[serde(default)]
+    fences: Value,
+    #[serde(default)]
+    fold_case: bool,
+    #[serde(skip)]
+    pub owner: Owner,
+}
+
+/// Whose tokens a rule compares.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) enum Owner {
+    /// The rule only denies.
+    #[default]
+    Nobody,
+    Lock(String),
+    /// The file doesn't say which lock it is.
+    Unnamed,
+    /// The clients name their resources.
+    Service,
+}
+
+impl Existing {
+    pub(crate) fn read(shown: Value) -> io::Result<Existing> {
+        let mut existing: Existing = serde_json::from_value(shown)?;
+        let locks = existing.locks.as_deref().unwrap_or_default();
+        for (index, listener) in existing.listeners.iter_mut().enumerate() {
+            listener.index = index;
+            for rule in listener.rules.iter_mut().flatten() {
+                rule.owner = rule.owner_among(locks);
+            }
+        }
+        Ok(existing)
+    }
+
+    pub(super) fn of_owner(&self, owner: &Owner) -> impl Iterator<Item = &Listener> {
+        let has_rule = move |listener: &&Listener| listener.fenced().any(|rule| rule.owner == *owner);
+        self.listeners.iter().filter(has_rule)
+    }
+
+    /// The listeners that may lead to one of these servers. `service` is a name that Sentinels have for them.
+    pub(crate) async fn at(
+        &self,
+        protocol: Protocol,
+        servers: &[String],
+        service: Option<&str>,
+    ) -> Vec<Listener> {
+        let own = resolved(servers).await;
+        let mut found = Vec::new();
+        for listener in &self.listeners {
+            let (hosts, their_service) = listener.servers();
+            let is_other_service = service
+                .zip(their_service)
+                .is_some_and(|(own, their)| own != their);
+            if ![protocol.name(), "tcp"].contains(&&*listener.protocol) || is_other_service {
+                continue;
+            }
+            let has_name = |host: &String| servers.iter().any(|own| own.eq_ignore_ascii_case(host));
+            if hosts.iter().any(has_name) || resolved(&hosts).await.iter().any(|one| own.contains(one)) {
+                found.push(listener.clone());
+            }
+        }
+        found
+    }
+}
+
+impl Listener {
+    pub(crate) fn rules(&self) -> &[Rule] {
+        self.rules.as_deref().unwrap_or_default()
+    }
+
+    /// The rules that compare tokens.
+    pub(crate) fn fenced(&self) -> impl Iterator<Item = &Rule> {
+        self.rules().iter().filter(|rule| rule.owner != Owner::Nobody)
+    }
+
+    /// Each `HOST:PORT` of `upstream.url`, and the name of a service if they are Sentinels.
+    fn servers(&self) -> (Vec<String>, Option<&str>) {
+        let Some(url) = self.upstream["url"].as_str().and_then(Parts::split) else {
+            return (Vec::new(), None);
+        };
+        let scheme = SCHEMES.into_iter().find(|(name, ..)| *name == url.family());
+        let usual = scheme.and_then(|(.., port)| port).unwrap_or_default();
+        let hosts = url.hosts.split(',').filter_map(Host::read);
+        let service = url
+            .scheme
+            .contains("sentinel")
+            .then(|| url.rest.trim_start_matches('/'));
+        (hosts.map(|host| host.address(usual)).collect(), service)
+    }
+
+    /// Why a job can't have data that this rule fences for another one.
+    pub(crate) fn shared(&self, rule: &Rule, what: &str, cure: &str) -> io::Error {
+        let other = match &rule.owner {
+            Owner::Lock(lock) => format!("the lock {lock}"),
+            Owner::Service => "the locks of a service".into(),
+            Owner::Unnamed | Owner::Nobody => "a lock that the file doesn't name".into(),
+        };
+        io::Error::other(format!(
+            "two locks would share {what}: the rule {} of the listener {} fences it for {other}. Tokens of different locks \
+             can't be compared, so one job would shut the other out, or overwrite its data. {cure}, or let both take one lock",
+            rule.name, self.name
+        ))
+    }
+
+    /// For data that the same job has in the file.
+    pub(crate) fn has_already(&self, rule: &Rule, what: &str) -> io::Error {
+        io::Error::other(format!(
+            "the rule {} of the listener {} fences {what} for this lock already; for another job, give its lock's name to --name",
+            rule.name, self.name
+        ))
+    }
+}
+
+impl Rule {
+    fn owner_among(&self, locks: &[Lock]) -> Owner {
+        match self.resource() {
+            _ if self.action.as_deref() == Some("deny") => Owner::Nobody,
+            Some(resource) => {
+                let entry = locks.iter().find(|entry| entry.resource == resource);
+                entry.map_or(Owner::Unnamed, |entry| Owner::Lock(entry.lock.clone()))
+            }
+            None => Owner::Service,
+        }
+    }
+
+    /// Its first resource, unless the client names that.
+    pub(crate) fn resource(&self) -> Option<&str> {
+        self.resource.as_str().or(self.fences[0]["resource"].as_str())
+    }
+
+    /// The value of a key under `match`.
+    pub(crate) fn condition(&self, key: &str) -> Option<&str> {
+        self.conditions[key].as_str()
+    }
+
+    /// Whether a key under `match` may take this value.
+    pub(crate) fn may_take(&self, key: &str, value: &str) -> bool {
+        self.condition(key)
+            .is_none_or(|pattern| match pattern.split_once('*') {
+                Some((start, _)) => value
+                    .get(..start.len())
+                    .is_some_and(|own| self.is_same(own, start)),
+                None => self.is_same(pattern, value),
+            })
+    }
+
+    /// Whether the rule may take a path in this folder or above it. The folder has no slashes at its ends.
+    pub(crate) fn may_reach(&self, folder: &str) -> bool {
+        let own = self.condition("path").unwrap_or_default().split('/').skip(1);
+        let own = own.take_while(|segment| !segment.contains("{*"));
+        let mut pairs = own.zip(folder.split('/').filter(|segment| !segment.is_empty()));
+        pairs.all(|(own, other)| own.is_empty() || own.contains('{') || self.is_same(own, other))
+    }
+
+    fn is_same(&self, one: &str, other: &str) -> bool {
+        one == other || self.fold_case && one.to_lowercase() == other.to_lowercase()
+    }
+}
+
+/// A name that can't be resolved has no address.
+async fn resolved(hosts: &[String]) -> Vec<SocketAddr> {
+    let mut all = Vec::new();
+    for host in hosts {
+        all.extend(lookup_host(host).await.into_iter().flatten());
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Rule;
+
+    #[test]
+    fn a_rule_reaches_the_folders_below_and_above_its_path() {
+        for (path, folder, wanted) in [
+            ("/lake/a/{*key}", "lake/a/b", true),
+            ("/lake/a/{*key}", "lake", true),
+            ("/lake/a/{*key}", "", true),
+            ("/lake/{table}/x", "lake/b", true),
+            ("/{*all}", "lake/b", true),
+            ("/lake/a/{*key}", "lake/ab", false),
+            ("/lake/a", "lake/A", false),
+            ("/lake/{table}/x", "lake/b/y", false),
+        ] {
+            let rule = serde_json::json!({ "name": "job", "match": { "path": path } });
+            let rule: Rule = serde_json::from_value(rule).unwrap();
+            assert_eq!(rule.may_reach(folder), wanted, "{path} {folder}");
+        }
+    }
+}

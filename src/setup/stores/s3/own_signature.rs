@@ -1,0 +1,78 @@
+//! A job that keeps its own signature. That covers `Host`, so nobody on the way can change this field.
+//!
+//! Under `--via`, the job signs the name of the local port. If the store needs its own name, as Amazon's does, the job
+//! keeps that name, and takes the local port as its HTTP proxy.
+
+use std::io;
+
+use super::VARIABLE;
+use crate::base::url::Parts;
+use crate::clients::http::field;
+use crate::clients::variable;
+use crate::endpoint::Endpoint;
+use crate::setup::draft::{Draft, Proxy};
+use crate::setup::stores::location::{Location, in_short};
+
+/// The store's own `Host`, unless the same store answers under the name of a local port.
+pub(super) async fn needed_host(draft: &mut Draft, bucket: &Location<'_>) -> io::Result<Option<String>> {
+    let own = bucket.url.host();
+    let mut answers = Vec::new();
+    for host in [own, own, "127.0.0.1:49152"] {
+        let answer = bucket.read_as(host).await;
+        // Two empty stores answer alike. MinIO tells them apart by this field; in Amazon's, it is random.
+        answers
+            .push(answer.map(|answer| (in_short(&answer), field(&answer, "x-amz-id-2").map(str::to_owned))));
+    }
+    let local = answers.pop().and_then(Result::ok);
+    let named = answers.into_iter().collect::<io::Result<Vec<_>>>()?;
+    let is_same =
+        local.is_some_and(|local| local.0 == named[0].0 && (local == named[0] || named[0] != named[1]));
+    if is_same {
+        draft.steps.note(format!(
+            "{}: the job keeps its own signature, so the store gets the name of hold's local port in Host. It answers to that \
+             as to its own name.",
+            bucket.url.address()
+        ));
+    }
+    Ok((!is_same).then(|| own.to_owned()))
+}
+
+/// Adds the options for the proxy. Returns the gate's URL.
+pub(super) fn by_proxy(draft: &mut Draft, url: &Endpoint, host: &str, listener: &str) -> io::Result<String> {
+    if draft.steps.proxy.is_some() {
+        return Err(io::Error::other(
+            "two stores need their own names in the job's signature, but a job has only one proxy; give it permanent keys, so \
+             that the gate can sign",
+        ));
+    }
+    let gate = draft.url_at(listener, &url.without_path(), "");
+    let sts = variable("AWS_ENDPOINT_URL_STS");
+    let sts = sts
+        .as_deref()
+        .and_then(Parts::split)
+        .filter(|sts| sts.scheme == "http");
+    let direct = Vec::from_iter([NOT_BY_PROXY].into_iter().chain(sts.map(|sts| sts.hosts)));
+    let has_port = url.address().eq_ignore_ascii_case(host);
+    draft.steps.proxy = Some(Proxy {
+        variables: vec![
+            format!("{VARIABLE}=http://{host}"),
+            format!("no_proxy={}", direct.join(",")),
+        ],
+        store: if has_port {
+            host.into()
+        } else {
+            format!("{host}:80")
+        },
+        gate: gate.clone(),
+    });
+    draft.steps.note(format!(
+        "{}: the store needs its own name in the job's signature, so hold's port is the job's HTTP proxy. Except at Amazon, \
+         the bucket must be in the path. Add its other hosts with plain HTTP to no_proxy. A tool that ignores http_proxy goes to the store \
+         directly and without TLS, and only the lock-down of step 4 stops it.",
+        url.address()
+    ));
+    Ok(gate)
+}
+
+/// The other local ports, and where machines and containers get the keys of their roles.
+const NOT_BY_PROXY: &str = "127.0.0.1,169.254.169.254,169.254.170.2,169.254.170.23";

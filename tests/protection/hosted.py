@@ -1,0 +1,266 @@
+"""Follows `fencegate init` at the imitations of providers.py, up to a passing `verify --strict`."""
+
+import os
+import re
+import sys
+
+import providers
+import sts
+from hosts import GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
+from init import PASSWORD, Steps
+from providers import CA, A, B, C, Postgres, certify, point, start_nginx, start_redis
+from servers import MARIADB
+from setting import DATA, PATIENCE
+
+INIT = "fencegate init --name nightly --jobs job1,job2 "
+INSERT = """psql $DATABASE_URL -c "INSERT INTO runs VALUES ('$WHO')" """
+
+
+def stops(command):
+    """Returns what `init` has said."""
+    said = sh(GATE, f"! {command} 2>&1")
+    assert "Nothing was written" in said and "fence." not in sh(GATE, "ls"), said
+    return said
+
+
+def close_network(steps):
+    assert "the lock can't live there" in steps.text and "security group" in steps.text, steps.text
+    steps.assert_open()
+    for _ in range(2):
+        sh(STORE, steps.lines("nft"))
+    steps.assert_closed()
+
+
+def rds():
+    providers.prepare()
+    os.environ.update(PGPASSWORD=PASSWORD)
+    server = Postgres("rds_superuser")
+    url = f"'postgres://job@db/app?sslmode=verify-full&sslrootcert={CA}'"
+
+    # The usual steps, as an administrator who is no superuser.
+    steps = Steps(sh(GATE, f"{INIT} {url}'&ssl_min_protocol_version=TLSv1.3' --lock-down account -o usual.yaml"))
+    assert "doesn't follow these options: ssl_min_protocol_version" in steps.text, steps.text
+    psql = "PGPASSWORD={0} psql -h db -U {0} postgres".format
+    assert attempt(GATE, psql("nobody"), steps.preparation).returncode == 3
+    for _ in range(2):
+        sh(GATE, psql("admin"), steps.preparation)
+    assert attempt(GATE, psql("nobody"), steps.preparation).returncode != 0
+    assert "permission denied" in sh(JOB1, "! PGPASSWORD=nobody psql -h db -U nobody app_locks 2>&1")
+    sh(JOB1, steps.hold.split(" --via")[0].replace("--strict", "--no-via") + " -- true")
+    assert attempt(GATE, psql("admin"), steps.lines("\\set", "DO")).returncode == 3
+    assert "lacks the lines" in sh(STORE, f"! psql -h {DATA}/store/pg -U provider app 2>&1", steps.lines("\\set", "DO"))
+
+    steps = Steps.begin(INIT + url, INSERT)
+    assert "pg_hba.conf" not in steps.text, steps.text
+    close_network(steps)
+    steps.with_a_paused_holder(meanwhile=server.fail_over)
+    assert server.as_provider("TABLE runs", "app", "standby").split() == ["job1", "job1", "job2", "next"]
+    steps.assert_closed()
+
+
+def cloud_sql():
+    providers.prepare()
+    os.environ.update(PGPASSWORD=PASSWORD)
+    server = Postgres("cloudsqlsuperuser", subject="project:instance", name=None)
+    url = f"postgres://job@{A}/app?sslrootcert={CA}&sslmode=verify-ca"
+    sh(JOB1, f"psql '{url}' -c ''")
+    assert "sslmode=verify-ca&uselibpqcompat=true" in stops(f"{INIT} '{url}'")
+    stops(f"{INIT} '{url.replace('verify-ca', 'verify-full')}&uselibpqcompat=true'")
+    sh(GATE, "openssl req -x509 -nodes -subj /CN=other -keyout other.key -out other.crt")
+    stops(f"{INIT} '{url.replace(str(CA), 'other.crt')}&uselibpqcompat=true'")
+    steps = Steps.begin(f"{INIT} '{url}&uselibpqcompat=true'", INSERT)
+    close_network(steps)
+    steps.with_a_paused_holder()
+    assert "late" not in server.as_provider("TABLE runs", "app")
+    without_authority = "sed -E 's/,? *tls: \\{[^}]*\\}//' fence.yaml > open.yaml; ! fencegate check -c open.yaml 2>&1"
+    assert "needs your own in tls.ca_file" in sh(GATE, without_authority)
+
+
+def mariadb():
+    providers.prepare()
+    providers.start_mariadb_without_root()
+    os.environ.update(MYSQL_PWD=PASSWORD)
+    client = "mariadb -h db --ssl -u job my_app"
+    sh(JOB1, client, "CREATE TABLE runs (who text); CREATE PROCEDURE run(who text) INSERT INTO runs VALUES (who)")
+    url = f"mysql://job@db/my_app?ssl-ca={CA}&ssl-mode=VERIFY_CA"
+    assert "ssl_verify_identity=false" in stops(f"{INIT} '{url}'")
+    through = "PORT=${DATABASE_URL##*:}; AT=\"-h 127.0.0.1 -P ${PORT%/*} -u job my_app\"; "
+    steps = Steps.begin(f"{INIT} '{url}&ssl_verify_identity=false'", through + """mariadb $AT -e "CALL run('$WHO')" """)
+    assert re.search("Warning: .* can't dump its routines.*\n    SET", steps.text), steps.text
+    as_user = "MYSQL_PWD={0} mariadb -h db -u {0}".format
+
+    for step, check in [(steps.preparation, lambda: None), (steps.lines(""), steps.assert_open)]:
+        assert attempt(GATE, as_user("weak"), step).returncode == 1
+        # As at a terminal, where the client goes on.
+        attempt(GATE, as_user("weak") + " --force", step)
+        check()
+        for _ in range(2):
+            sh(GATE, as_user("admin"), step)
+    sh(GATE, as_user("admin"), steps.preparation)
+    assert "denied" in sh(JOB1, "! MYSQL_PWD= mariadb -h db --ssl -u job_lock 2>&1")
+    assert "fencegate_locked" not in sh(STORE, MARIADB, "SELECT user FROM mysql.user")
+    steps.assert_closed()
+    steps.with_a_paused_holder()
+    assert "late" not in sh(STORE, MARIADB, "SELECT * FROM my_app.runs")
+
+    # The cure of the warning.
+    again = "mariadb $AT -e 'CREATE OR REPLACE PROCEDURE run(who text) SELECT who'; mariadb-dump --routines $AT"
+    sh(JOB1, "cat > job", f"#!/bin/sh -e\n{through}{again}")
+    assert "SELECT who" in sh(JOB1, steps.hold)
+
+
+def neon():
+    providers.prepare()
+    os.environ.update(PGPASSWORD=PASSWORD)
+    server = Postgres("neon_superuser", address="127.0.0.1")
+    allowed = providers.start_proxy_by_name()
+    sh(STORE, "cp proxy.crt pg/server.crt; cp proxy.key pg/server.key")
+    server.as_provider("SELECT pg_reload_conf()")
+    os.environ.update(SSL_CERT_FILE=str(CA))
+    url = "postgresql://job@db/app?sslmode=require&channel_binding=require"
+    until(JOB1, f"psql '{url}' -c ''")
+    stops(f"PGCHANNELBINDING=require {INIT} postgresql://job@db/app")
+    cure = re.search(r"give init (\S+)\. Nothing", stops(f"{INIT} '{url}'"))[1]
+    assert "sslmode=verify-full" in cure
+    steps = Steps.begin(INIT + cure, INSERT)
+    assert "IP allow list" in steps.text and GATE.address in steps.text
+    steps.assert_open()
+    allowed.write_text(GATE.address)
+    steps.assert_closed()
+    steps.with_a_paused_holder()
+    assert "late" not in server.as_provider("TABLE runs", "app")
+
+
+def elasticache():
+    providers.prepare()
+    start_redis(A)
+    start_redis(B, f"replicaof {A} 6379")
+    until(GATE, f"redis-cli -h {B} ROLE | grep connected")
+    job = "test $(redis-cli -p ${REDIS_URL##*:} SET who $WHO) = OK"
+
+    steps = Steps.begin(f"{INIT} redis://db --lock-down account -o usual.yaml", job)
+    done = attempt(GATE, "sh", steps.lines(""))
+    assert done.returncode == 1 and "refuses ACL SETUSER" in done.stderr and "hosted-stores.md" in done.stderr, done
+    steps.assert_open()
+
+    def fail_over():
+        sh(STORE, f"redis-cli -h {B} REPLICAOF NO ONE; redis-cli -h {A} REPLICAOF {B} 6379")
+        point(B)
+
+    steps = Steps.begin(INIT + "redis://db", job)
+    close_network(steps)
+    # The replica must still reach its primary, as inside a provider's network.
+    sh(STORE, "nft insert rule inet fencegate port_6379 iif lo accept")
+    steps.with_a_paused_holder(meanwhile=fail_over)
+    assert sh(GATE, "redis-cli -h db GET who") == "next\n"
+    steps.assert_closed()
+
+
+def cluster_by_one_name():
+    providers.prepare()
+    certify("node", "db", "db")
+    tls = ["port 0", "tls-port 6379", "tls-cluster yes", "tls-auth-clients no", "tls-cert-file node.crt", "tls-key-file node.key"]
+    for address in [A, B, C]:
+        start_redis(address, *tls, f"tls-ca-cert-file {CA}", "cluster-enabled yes", f"cluster-config-file {address}.nodes")
+    client = f"redis-cli --tls --cacert {CA}"
+    until(STORE, f"for AT in {A} {B} {C}; do {client} -h $AT PING; done")
+    sh(STORE, f"{client} --cluster create {A}:6379 {B}:6379 {C}:6379 --cluster-yes")
+    until(STORE, f"for AT in {A} {B} {C}; do {client} -h $AT CLUSTER INFO | grep state:ok; done")
+    point(A, B, C)
+    job = "for KEY in a b c; do test $(redis-cli -c -p ${REDIS_URL##*:} SET $KEY $WHO) = OK; done"
+    steps = Steps.begin(f"{INIT} 'rediss://db?ssl_ca_certs={CA}'", job)
+    assert sorted(re.findall(r"rediss://([^:]*)", sh(GATE, "cat fence.yaml"))) == [A, B, C]
+    for order in [(B, C, A), (C, A, B)]:
+        point(*order)
+        sh(JOB1, f"WHO=job1 {steps.hold}")
+    sh(STORE, steps.lines("nft"))
+    steps.assert_closed()
+    sh(JOB1, steps.lines("fencegate bypass"))
+
+
+def two_sites():
+    providers.prepare()
+    os.environ.update(SSL_CERT_FILE=str(CA))
+    sh(STORE, "mkdir -p first/own/sub second/own/sub picky/own; touch lock-down")
+
+    def site(name, more=""):
+        point(A, name=name)
+        certify(name, name, name)
+        tls = f"listen 9443 ssl; ssl_certificate {name}.crt; ssl_certificate_key {name}.key;"
+        return f"server {{ listen 9002; {tls} server_name {name}; root {name}; dav_methods PUT DELETE MOVE; {more} }}"
+
+    sites = site("first") + site("second", "include lock-down;") + site("picky", "if ($http_via) { return 403; }")
+    load = start_nginx(sites)
+    said = stops(INIT + "http://picky:9002/own")
+    assert '"404 Not Found' in said and '"403 Forbidden' in said, said
+    job = """curl -f -X PUT -d $WHO $STORE_URL/new; curl -f -X MOVE -H 'Overwrite: T' -H "Destination: $STORE_URL/sub/index.html" $STORE_URL/new
+        test "$(curl -fL -w ' %{remote_ip}' $STORE_URL/sub)" = "$WHO 127.0.0.1" """
+    for at, url in enumerate(["http://second:9002/own", "https://second:9443/own"]):
+        steps = Steps.begin(f"{INIT} {url} -o {at}.yaml", job)
+        steps.assert_open()
+    sh(JOB2, f"curl -f -X PUT -d any -H 'Fencing-Token: 5' -H 'Host: first' http://{GATE.address}:8080/own/any || true")
+    (DATA / "store/lock-down").write_text(steps.lines(""))
+    load(sites)
+    steps.assert_closed()
+    assert sh(STORE, "find first -type f; cat second/own/sub/index.html") == "job2"
+
+
+def job_with_a_role():
+    """The job gets its keys from STS, past the gate. Like Amazon's, the second store answers only to its own name."""
+    providers.prepare()
+    os.environ.update(SSL_CERT_FILE=str(CA))
+    role = sts.start_minio_with_roles("lake", names=["job"])["job"]
+    certify("s3", "db", "db")
+    front = "location / { proxy_pass http://127.0.0.1:9000; proxy_set_header Host $http_host; proxy_pass_header Server; }"
+    start_nginx(
+        "ssl_certificate s3.crt; ssl_certificate_key s3.key; server { listen 9443 ssl; return 404; }"
+        f"server {{ listen 9443 ssl; server_name db; {front} }} server {{ listen 9002; {front} }}"
+    )
+    os.environ.update(re.findall(r"(\w+)=(\S+)", role.exports()))
+    aws = f"{sys.argv[2]}/awscli/bin/aws"
+    job = f"printf $WHO | {aws} s3 cp - s3://lake/job/who"
+    assert "only to a job whose login it checks" in stops(f"{INIT} http://store:9002/lake --credential-process {role.command}")
+
+    for at, (url, option) in enumerate([("http://store:9002", "AWS_ENDPOINT_URL_S3"), ("https://db:9443", "http_proxy")]):
+        steps = Steps.begin(f"{INIT} -o {at}.yaml {url}/lake/job", job)
+        assert f"--via {option}=" in steps.hold and "AWS_ENDPOINT_URL=" not in steps.text, steps.text
+        assert "can raise marks" in steps.text and "credentials" not in sh(GATE, f"cat {at}.yaml")
+        steps.assert_open()
+        sh(STORE, steps.lines("nft"))
+        assert sh(JOB2, f"WHO=job2 {steps.hold}; {steps.verify}").endswith("and so is a direct one with this login\n")
+    # The store would take this bucket for a part of the key.
+    by_host = f"curl -X PUT -H 'Fencing-Token: 99999999999999999' -H 'Host: lake.db' http://{GATE.address}:8081/job/who"
+    assert "bucket in its path" in (said := sh(JOB1, by_host)), said
+    assert sh(GATE, "mc cat store/lake/job/who") == "job2"
+
+
+def gate_with_a_role():
+    providers.prepare()
+    role = sts.start_minio_with_roles("lake", names=["gate"], seconds=8)["gate"]
+    sh(GATE, f"mc admin user add store job {PASSWORD} && mc admin policy attach store readwrite --user job")
+    os.environ.update(AWS_ACCESS_KEY_ID="job", AWS_SECRET_ACCESS_KEY=PASSWORD)
+    init = f"{INIT} http://store:9000/lake/job "
+    assert "credential_process" in stops(init + "--credential-process false")
+    put = f"curl -fsS --aws-sigv4 aws:amz:us-east-1:s3 -H x-amz-content-sha256:UNSIGNED-PAYLOAD -u job:{PASSWORD} -X PUT -d $WHO"
+    job = f"until {put} $AWS_ENDPOINT_URL_S3/lake/job/who || exit; ! test -e again; do sleep 0.2; done"
+    assert "credential_process" in sh(GATE, f"{init} --credential-process {role.command} -o other.yaml > /dev/null; cat other.yaml")
+    steps = Steps.begin(init + f"--role {role.arn} --role-token {role.token_file} --sts {sts.URL}", job)
+    steps.assert_open()
+
+    # The run goes on until the store refuses keys that were new at its start.
+    keys = role.keys()
+    sh(JOB1, "touch again")
+    run = start(JOB1, f"sh -c 'WHO=long {steps.hold}'")
+    for _ in range(2):
+        sh(GATE, "sh", steps.lines(""))
+    login = f"-u {keys['AccessKeyId']}:{keys['SecretAccessKey']} -H 'x-amz-security-token: {keys['SessionToken']}'"
+    until(GATE, f"curl --aws-sigv4 aws:amz:us-east-1:s3 -H x-amz-content-sha256:UNSIGNED-PAYLOAD {login} -I {sts.URL}/lake | grep -v '200 OK' | grep HTTP")
+    sh(JOB1, "rm again")
+    assert run.wait(PATIENCE) == 0
+    steps.assert_closed()
+    steps.with_a_paused_holder()
+    assert sh(GATE, "mc cat store/lake/job/who") == "next"
+
+
+if __name__ == "__main__":
+    main(rds, cloud_sql, mariadb, neon, elasticache, cluster_by_one_name, two_sites, job_with_a_role, gate_with_a_role)

@@ -1,0 +1,48 @@
+//! `fencegate init` at imitations of hosted stores. `hosted.py` has the steps.
+
+use super::{on_several_hosts, with_programs};
+
+#[test]
+fn postgres_without_a_superuser_is_protected_also_after_a_failover_by_name() {
+    on_several_hosts("hosted.py", "rds");
+}
+
+#[test]
+fn a_certificate_without_a_name_is_taken_only_with_the_named_option() {
+    on_several_hosts("hosted.py", "cloud_sql");
+}
+
+#[test]
+fn the_steps_for_mariadb_need_no_root_and_harm_nothing_if_they_fail() {
+    on_several_hosts("hosted.py", "mariadb");
+}
+
+#[test]
+fn postgres_behind_a_proxy_with_an_allow_list_is_protected() {
+    on_several_hosts("hosted.py", "neon");
+}
+
+#[test]
+fn redis_without_acl_and_config_is_protected_also_after_a_failover_by_name() {
+    on_several_hosts("hosted.py", "elasticache");
+}
+
+#[test]
+fn a_clusters_one_name_stands_for_no_node() {
+    on_several_hosts("hosted.py", "cluster_by_one_name");
+}
+
+#[test]
+fn the_site_of_the_url_gets_the_jobs_files() {
+    on_several_hosts("hosted.py", "two_sites");
+}
+
+#[test]
+fn a_job_with_a_role_reaches_sts_and_keeps_its_signature() {
+    with_programs(&["minio-server", "awscli"], "hosted.py", "job_with_a_role");
+}
+
+#[test]
+fn a_gate_with_a_role_serves_a_run_during_which_its_keys_expire() {
+    with_programs(&["minio-server"], "hosted.py", "gate_with_a_role");
+}
