@@ -74,7 +74,7 @@ impl TlsMetrics {
             credentials_successful: register(
                 registry,
                 "credentials_last_reload_successful",
-                "1 if the current files of upstream.credentials are in use, 0 if an earlier version is still in use",
+                "1 if the current files of upstream.credentials are in use and each role has renewed its keys, 0 if earlier ones are still in use",
             ),
             expiry: register_seconds(
                 registry,

@@ -3,31 +3,12 @@
 
 use std::io;
 
-use super::draft::Draft;
-use super::stores;
+use super::draft::{Draft, Way};
+use super::stores::{self, Answers};
 use crate::base::url::{Host, Parts};
 use crate::clients::{ClientError, in_time};
 use crate::endpoint::Endpoint;
 use crate::hold::OwnPort;
-
-/// How a job is to reach one place of a store.
-pub(crate) struct Way {
-    /// The name of its listener.
-    pub listener: String,
-    /// The URL of `--via`.
-    pub via: String,
-    /// For the direct read, with the job's login.
-    pub store: Endpoint,
-    /// The `Host` of the job's requests, if that is not the local port.
-    pub host: Option<String>,
-}
-
-/// What the same read has given on both ways. Each is a short text that shows no secret.
-pub(super) struct Answers {
-    /// One for each server that may have answered the other read.
-    pub direct: Vec<String>,
-    pub through: String,
-}
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unlike {

@@ -132,7 +132,7 @@ class Postgres:
 
     def lock_down(self, steps):
         self.allow(steps.lines("host"))
-        sh(STORE, f"{PSQL} own", steps.lines("\\set", "DO"))
+        sh(STORE, f"{PSQL} own", steps.lines("\\set", "DO") * 2)
 
 
 class MariaDb:

@@ -1,12 +1,13 @@
 """Follows `fencegate init` at the imitations of providers.py, up to a passing `verify --strict`."""
 
+import json
 import os
 import re
 import sys
 
 import providers
 import sts
-from hosts import GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
+from hosts import AS_SERVER, GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
 from init import PASSWORD, Steps
 from providers import CA, A, B, C, Postgres, certify, point, start_nginx, start_redis
 from servers import MARIADB
@@ -25,6 +26,7 @@ def stops(command):
 
 def close_network(steps):
     assert "the lock can't live there" in steps.text and "security group" in steps.text, steps.text
+    assert attempt(STORE, f"{AS_SERVER} sh", steps.lines("nft")).returncode != 0
     steps.assert_open()
     for _ in range(2):
         sh(STORE, steps.lines("nft"))
@@ -156,6 +158,28 @@ def elasticache():
     steps.assert_closed()
 
 
+def redis_that_saves_its_users_elsewhere():
+    """The lock-down must outlast a restart, or change nothing."""
+    providers.prepare()
+    sh(STORE, "cat > users.acl", f"user default off\nuser admin on >admin ~* &* +@all\nuser job on >{PASSWORD} ~* &* +@all\n")
+    servers = {6379: "--aclfile users.acl", 6378: f"--port 6378 --requirepass {PASSWORD}"}
+    running = {port: start(STORE, f"redis-server --protected-mode no {options}") for port, options in servers.items()}
+    until(GATE, "redis-cli -h db PING && redis-cli -h db -p 6378 PING")
+    job = "test $(redis-cli -p ${REDIS_URL##*:} $USER SET who $WHO) = OK"
+
+    steps = Steps.begin(INIT + "redis://db:6378 -o bare.yaml", job)
+    assert "without a config file" in sh(GATE, "! sh 2>&1", steps.lines(""))
+    steps.assert_open()
+
+    steps = Steps.begin(INIT + "redis://job@db", job.replace("$USER", "--user job"))
+    sh(GATE, "ADMIN=admin REDISCLI_AUTH=admin sh", steps.lines(""))
+    running[6379].kill()
+    running[6379].wait()
+    start(STORE, f"redis-server --protected-mode no {servers[6379]}")
+    until(GATE, "redis-cli -h db PING")
+    steps.assert_closed()
+
+
 def cluster_by_one_name():
     providers.prepare()
     certify("node", "db", "db")
@@ -198,7 +222,9 @@ def two_sites():
     for at, url in enumerate(["http://second:9002/own", "https://second:9443/own"]):
         steps = Steps.begin(f"{INIT} {url} -o {at}.yaml", job)
         steps.assert_open()
-    sh(JOB2, f"curl -f -X PUT -d any -H 'Fencing-Token: 5' -H 'Host: first' http://{GATE.address}:8080/own/any || true")
+    sh(JOB2, f"curl -f -X PUT -d any -H 'Fencing-Token: {2**62}' -H 'Host: first' http://{GATE.address}:8080/own/any")
+    for edit, cure in [("s/^    upstream:/    s3: {}\\n&/; s/host: /credentials: { bearer: { token_file: 0.admin-token } }\\n      &/", "credentials.s3.host"), ('s/"files.own"/"{host}"/', "depend on the host")]:
+        assert cure in (said := sh(GATE, f"sed '{edit}' 0.yaml > wrong.yaml; ! fencegate check -c wrong.yaml 2>&1")), said
     (DATA / "store/lock-down").write_text(steps.lines(""))
     load(sites)
     steps.assert_closed()
@@ -234,6 +260,35 @@ def job_with_a_role():
     assert sh(GATE, "mc cat store/lake/job/who") == "job2"
 
 
+LIKE_AMAZON = """
+import http.server
+class Store(http.server.BaseHTTPRequestHandler):
+    def version_string(self):
+        return "AmazonS3"
+    def do_GET(self):
+        status, code = (403, "AccessDenied") if self.headers["host"] == "db" else (404, "NoSuchBucket")
+        self.send_response(status)
+        self.send_header("content-length", len(body := f"<Error><Code>{code}</Code></Error>".encode()))
+        self.end_headers()
+        self.wfile.write(body * (self.command == "GET"))
+    do_HEAD = do_GET
+http.server.ThreadingHTTPServer(("", 80), Store).serve_forever()
+"""
+
+
+def amazons_name():
+    """Only what `init` prints, because no local store has Amazon's conditions for a policy."""
+    providers.prepare()
+    (DATA / "store/amazon.py").write_text(LIKE_AMAZON)
+    start(STORE, "python3 amazon.py")
+    until(GATE, "curl http://db")
+    steps = Steps(sh(GATE, INIT + "http://db/lake/job"))
+    assert steps.hold.startswith("AWS_ENDPOINT_URL_S3=http://db ") and "--catch db:80=" in steps.verify, steps.text
+    statement = json.loads(steps.lines(""))
+    assert statement["Resource"] == "arn:aws:s3:::lake/job/*"
+    assert set(statement["Condition"]["NotIpAddressIfExists"].values()) == {GATE.address}
+
+
 def gate_with_a_role():
     providers.prepare()
     role = sts.start_minio_with_roles("lake", names=["gate"], seconds=8)["gate"]
@@ -263,4 +318,5 @@ def gate_with_a_role():
 
 
 if __name__ == "__main__":
-    main(rds, cloud_sql, mariadb, neon, elasticache, cluster_by_one_name, two_sites, job_with_a_role, gate_with_a_role)
+    databases = [rds, cloud_sql, mariadb, neon, elasticache, redis_that_saves_its_users_elsewhere, cluster_by_one_name]
+    main(*databases, two_sites, job_with_a_role, amazons_name, gate_with_a_role)

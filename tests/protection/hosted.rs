@@ -28,6 +28,16 @@ fn redis_without_acl_and_config_is_protected_also_after_a_failover_by_name() {
 }
 
 #[test]
+fn the_lock_down_of_redis_outlasts_a_restart_or_changes_nothing() {
+    on_several_hosts("hosted.py", "redis_that_saves_its_users_elsewhere");
+}
+
+#[test]
+fn amazons_s3_gets_its_own_name_and_a_policy_by_address() {
+    on_several_hosts("hosted.py", "amazons_name");
+}
+
+#[test]
 fn a_clusters_one_name_stands_for_no_node() {
     on_several_hosts("hosted.py", "cluster_by_one_name");
 }

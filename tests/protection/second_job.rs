@@ -54,7 +54,7 @@ fn each_spelling_of_a_file_keeps_all_its_text() {
             after.matches('\r').count() > 0,
             after.matches('\r').count() >= after.lines().count()
         );
-        let checked = run(&mut job.command("check"));
+        let checked = run(&mut job.command("check -c fence.yaml"));
         assert!(
             checked.is_fine().out.contains("2 listeners, 4 rules"),
             "{checked:?}"

@@ -26,8 +26,8 @@ def databases():
 
 
 def close_postgres(lines):
-    ACCESS.write_text("\n".join([*lines[:-1], ACCESS.read_text()]))
-    sh(STORE, f"{PSQL} shop", lines[-1])
+    ACCESS.write_text("\n".join([*lines[:-2], ACCESS.read_text()]))
+    sh(STORE, f"{PSQL} shop", "\n".join(lines[-2:]))
     until(JOB1, "! psql postgres://app@store/shop -c ''")
 
 
@@ -47,7 +47,7 @@ def follow(scheme, close):
     printed = sh(JOB1, f"{verify} 2>&1")
     print(printed)
     assert printed.endswith("and so is a direct one with this login\n")
-    client = guards[0].partition(" | ")[2]
+    client = guards[-1].partition(" | ")[2]
     assert "needs the lock order/7" in sh(JOB1, f"! {client} 2>&1", "DELETE FROM items")
 
 

@@ -13,13 +13,12 @@ use ipnet::IpNet;
 use self::file::{Changed, NewFiles};
 use super::failed::{Failed, print};
 use super::text::plain;
-use crate::clients::aws::{Source, StsUrl, WebIdentity, split_words};
 use crate::config::Problem;
-use crate::endpoint::{Endpoint, variable_os};
+use crate::endpoint::Endpoint;
 use crate::gate::Config;
 use crate::protocols;
 use crate::setup::draft::existing::Existing;
-use crate::setup::draft::{Draft, LockDown, Start, Wishes};
+use crate::setup::draft::{Draft, LockDown, Role, Start, Wishes};
 use crate::setup::guard::{NamedGuard, Pattern, TableName, WrongName};
 use crate::setup::init::{add_all, is_one_database, read};
 
@@ -56,23 +55,6 @@ pub(super) struct Arguments {
     lock_down: Option<LockDown>,
     #[command(flatten)]
     role: Role,
-}
-
-/// Where the gate gets its own keys for S3.
-#[derive(clap::Args)]
-struct Role {
-    /// The gate uses this role for S3, by web identity.
-    #[arg(long = "role", value_name = "ARN", requires_all = ["role_token", "sts"])]
-    arn: Option<String>,
-    /// The file with the gate's web identity token.
-    #[arg(long, value_name = "FILE", requires = "arn")]
-    role_token: Option<PathBuf>,
-    /// Where the gate gets the role's keys, as https://sts.eu-west-1.amazonaws.com.
-    #[arg(long, value_name = "URL", requires = "arn", value_parser = StsUrl::parse)]
-    sts: Option<StsUrl>,
-    /// The gate gets its keys for S3 from this command, as the AWS tools do. No shell runs it.
-    #[arg(long, value_name = "COMMAND", conflicts_with = "arn", value_parser = command)]
-    credential_process: Option<Source>,
 }
 
 /// The file that `--add` extends.
@@ -136,11 +118,13 @@ impl Arguments {
         let has_password = stores.iter().any(Endpoint::has_written_password);
         let added = add_all(&mut draft, stores).await;
         added.map_err(|stopped| Failed::now(plain(&format!("{stopped}. Nothing was written"))))?;
-        if draft.wishes.role.is_some() && !draft.uses_role {
+        if self.role.source().is_some() && !draft.uses_role {
             return Err(Failed::wrong(
                 "the gate's role is for a new listener of S3, and these URLs need none. Nothing was written",
             ));
         }
+        let has_keys = self.role.check().await;
+        has_keys.map_err(|error| Failed::now(plain(&format!("{error}. Nothing was written"))))?;
         if has_password {
             draft.steps.note(
                 "The commands below lack the passwords of your URLs. Put them back into each URL, unless the job and fencegate \
@@ -172,27 +156,8 @@ impl Arguments {
             tls: self.tls_cert.clone().zip(self.tls_key.clone()),
             guards: self.guard.clone(),
             lock_down: self.lock_down,
-            role: self
-                .role
-                .credential_process
-                .clone()
-                .or_else(|| self.role.web_identity()),
+            role: self.role.clone(),
         }
-    }
-}
-
-impl Role {
-    fn web_identity(&self) -> Option<Source> {
-        let sts_url = self.sts.clone()?;
-        let authority = variable_os("AWS_CA_BUNDLE").or_else(|| variable_os("SSL_CERT_FILE"));
-        Some(Source::WebIdentity(WebIdentity {
-            role_arn: self.arn.clone()?,
-            token_file: self.role_token.clone()?,
-            ca_file: authority.filter(|_| sts_url.has_tls()).map(Into::into),
-            sts_url,
-            session_name: None,
-            duration: None,
-        }))
     }
 }
 
@@ -221,16 +186,6 @@ fn parse(path: &Path, text: &str) -> Result<(Config, Vec<Problem>), String> {
         std::env::var(name).ok()
     });
     parsed.map_err(|problems| problems.to_string())
-}
-
-/// A program in a folder gets its whole path, because the gate may start in another one.
-fn command(text: &str) -> Result<Source, &'static str> {
-    let mut words = split_words(text).ok_or("it is empty, or has a quote or a backslash without an end")?;
-    if words[0].contains('/') {
-        words[0] =
-            crate::setup::draft::whole_path(Path::new(&words[0])).map_err(|_| "give its whole path")?;
-    }
-    Ok(Source::Process(words))
 }
 
 fn refuse_repeated(guards: &[(TableName, Pattern)]) -> Result<(), Failed> {

@@ -31,10 +31,10 @@ impl Draft {
         }
         let mut draft = Draft::empty(output, wishes)?;
         // The gate's certificate is as good for a new listener.
-        let tls = own
-            .into_iter()
-            .chain(&existing.listeners)
-            .find_map(|one| one.tls.as_ref());
+        let tls = match own {
+            Some(own) => own.tls.as_ref(),
+            None => existing.listeners.iter().find_map(|one| one.tls.as_ref()),
+        };
         if let (None, Some(tls)) = (&draft.tls, tls) {
             let read = GateTls::read(&tls.cert_file, &tls.key_file, draft.ip);
             draft.tls = Some(read.map_err(|error| {

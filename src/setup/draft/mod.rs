@@ -4,6 +4,7 @@
 mod adding;
 mod edit;
 pub(crate) mod existing;
+mod role;
 mod service;
 mod steps;
 mod tls;
@@ -19,13 +20,12 @@ use ipnet::IpNet;
 pub(crate) use self::adding::Position;
 pub(crate) use self::edit::Change;
 use self::existing::{Existing, Owner};
+pub(crate) use self::role::Role;
 use self::steps::Steps;
 pub(crate) use self::steps::{LockStep, Proxy, Start, shell};
 use self::tls::GateTls;
 pub(crate) use self::yaml::{Yaml, yaml};
 use super::guard::{Pattern, TableName};
-use super::trial::Way;
-use crate::clients::aws::Source;
 use crate::endpoint::Endpoint;
 
 pub(crate) struct Draft {
@@ -54,6 +54,18 @@ pub(crate) struct Draft {
     pub steps: Steps,
 }
 
+/// How a job is to reach one place of a store.
+pub(crate) struct Way {
+    /// The name of its listener.
+    pub listener: String,
+    /// The URL of `--via`.
+    pub via: String,
+    /// For the direct read, with the job's login.
+    pub store: Endpoint,
+    /// The `Host` of the job's requests, if that is not the local port.
+    pub host: Option<String>,
+}
+
 /// The options of `init`.
 pub(crate) struct Wishes {
     pub lock_name: Option<String>,
@@ -64,8 +76,7 @@ pub(crate) struct Wishes {
     pub guards: Vec<(TableName, Pattern)>,
     /// `None` leaves the choice to what each store shows.
     pub lock_down: Option<LockDown>,
-    /// Where the gate gets its own keys for S3.
-    pub role: Option<Source>,
+    pub role: Role,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -5,6 +5,7 @@ use std::io;
 use bytes::Bytes;
 use hyper::Response;
 
+use super::Answers;
 use super::drafting::check_store;
 use crate::base::percent::encoded_path;
 use crate::clients::http::{Head, Login, field, is_of_s3, refusal_in, s3_code};
@@ -13,8 +14,7 @@ use crate::endpoint::Endpoint;
 use crate::hold::{DEFAULT_HEADER, OwnPort};
 use crate::net::Stream;
 use crate::setup::draft::existing::Listener;
-use crate::setup::draft::{Draft, Yaml, yaml};
-use crate::setup::trial::{Answers, Way};
+use crate::setup::draft::{Draft, Way, Yaml, yaml};
 
 pub(super) struct Location<'u> {
     pub url: &'u Endpoint,
@@ -59,11 +59,11 @@ pub(super) async fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io:
     Ok(listeners)
 }
 
-/// A read of a file that doesn't exist, and for WebDAV a look at the folder.
+/// A read of a file that doesn't exist, and outside S3 a look at the folder.
 pub(super) async fn read_both_ways(way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
     let place = Location::of(&way.store).await?;
     let local = format!("127.0.0.1:{}", port.number);
-    let requests = [("GET", MISSING_FILE), ("PROPFIND", "")];
+    let requests = [("GET", MISSING_FILE), ("HEAD", "")];
     let (mut direct, mut through) = (Vec::new(), Vec::new());
     for (method, file) in &requests[..if is_of_s3(&place.anonymous) { 1 } else { 2 }] {
         direct.push(in_short(&place.ask(&place.login, method, file).await?));

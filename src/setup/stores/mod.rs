@@ -18,11 +18,10 @@ use std::io;
 use async_trait::async_trait;
 
 pub(super) use self::redis::of_sentinels;
-use super::draft::Draft;
+use super::draft::{Draft, Way};
 use super::outcome::Outcome;
 use super::place::{Gate, Place};
 use super::probe::{Probe, Verdict};
-use super::trial::{Answers, Way};
 use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login, Protocol};
 use crate::hold::{OwnPort, Token};
@@ -111,6 +110,13 @@ pub(super) trait Scratch {
     async fn check_cut_upload(&mut self, _token: &Token) -> Result<Outcome, ClientError> {
         Ok(Outcome::Unknown("only HTTP has uploads".into()))
     }
+}
+
+/// What the same read has given on both ways. Each is a short text that shows no secret.
+pub(super) struct Answers {
+    /// One for each server that may have answered the other read.
+    pub direct: Vec<String>,
+    pub through: String,
 }
 
 pub(super) struct Profile {

@@ -155,7 +155,7 @@ impl Location<'_> {
     if ($fencegate ~ "^(?!GET |HEAD |OPTIONS |PROPFIND )\S+ (?!\Q{gate}\E )\S+ \Q{folder}\E") {{ return 403; }}"#
             ),
             Some("Apache") => format!(
-                "Apache: add this after all other <Location> sections, and reload:\n    <Location \"{folder}\">\n    AuthMerging And\n    \
+                "Apache: add this after all other <Location> sections for {site}, and reload:\n    <Location \"{folder}\">\n    AuthMerging And\n    \
                  Require method GET OPTIONS PROPFIND\n    Require ip {gate}\n    </Location>"
             ),
             _ => firewall(&self.url.address(), &[gate]),

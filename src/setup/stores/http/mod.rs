@@ -12,16 +12,15 @@ use std::io;
 use async_trait::async_trait;
 
 use self::file::File;
-use super::{Created, Data, Profile, Reception, Scratch, Store, Stranger, location, s3};
+use super::{Answers, Created, Data, Profile, Reception, Scratch, Store, Stranger, location, s3};
 use crate::clients::http::{Head, Login};
 use crate::clients::{ClientError, Rejection, connect};
 use crate::endpoint::Endpoint;
 use crate::hold::{OwnPort, Token};
-use crate::setup::draft::Draft;
+use crate::setup::draft::{Draft, Way};
 use crate::setup::outcome::Outcome;
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
-use crate::setup::trial::{Answers, Way};
 
 pub(super) struct Http;
 

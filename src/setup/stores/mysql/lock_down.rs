@@ -3,7 +3,7 @@
 
 use std::io;
 
-use super::draft::Facts;
+use super::facts::Facts;
 use crate::setup::stores::sql::Account;
 
 /// Views, triggers and routines run as the old name. So a locked account with the job's grants takes that name, in the

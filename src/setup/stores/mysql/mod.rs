@@ -3,6 +3,7 @@
 mod client;
 mod direct;
 mod draft;
+mod facts;
 mod lock_down;
 
 use std::io;
@@ -10,16 +11,15 @@ use std::io;
 use async_trait::async_trait;
 
 use super::sql::{self, Table};
-use super::{Data, Profile, Reception, Scratch, Store, Stranger};
+use super::{Answers, Data, Profile, Reception, Scratch, Store, Stranger};
 use crate::clients::ClientError;
 use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in};
 use crate::endpoint::{Endpoint, Login};
 use crate::hold::OwnPort;
 use crate::report::{Proof, Report};
-use crate::setup::draft::Draft;
+use crate::setup::draft::{Draft, Way};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
-use crate::setup::trial::{Answers, Way};
 use crate::wire::report::{PROOF, QUESTION_ATTRIBUTE};
 
 pub(super) struct Mysql;

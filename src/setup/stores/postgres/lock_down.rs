@@ -3,7 +3,7 @@
 use std::io;
 
 use super::demand::Demand;
-use super::draft::{checked_demand, maintenance, requires_password};
+use super::logins::{checked_demand, maintenance, requires_password};
 use crate::setup::draft::Draft;
 use crate::setup::stores::drafting::grouped;
 use crate::setup::stores::sql::Account;

@@ -5,6 +5,7 @@ mod demand;
 mod direct;
 mod draft;
 mod lock_down;
+mod logins;
 
 use std::io;
 
@@ -12,15 +13,14 @@ use async_trait::async_trait;
 
 use self::demand::Demand;
 use super::sql::{self, Table};
-use super::{Data, Profile, Reception, Scratch, Store, Stranger};
+use super::{Answers, Data, Profile, Reception, Scratch, Store, Stranger};
 use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login};
 use crate::hold::OwnPort;
 use crate::report::Proof;
-use crate::setup::draft::Draft;
+use crate::setup::draft::{Draft, Way};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
-use crate::setup::trial::{Answers, Way};
 
 pub(super) struct Postgres;
 

@@ -8,14 +8,14 @@ use std::io;
 use super::layout::{Layout, RIGHTS, open};
 use super::lock_down::{self, Passwords};
 use super::scheme;
+use crate::clients::connect;
 use crate::clients::redis::PASSWORD;
 use crate::endpoint::Endpoint;
 use crate::locks::random_id;
-use crate::setup::draft::{Draft, Yaml, shell, yaml};
+use crate::setup::draft::{Draft, Way, Yaml, shell, yaml};
 use crate::setup::stores::drafting::{
     check_store, grouped, source_for_store, takes_any_password, upstream_tls,
 };
-use crate::setup::trial::Way;
 
 /// The URLs have the same server. A listener logs in as one user, so each user gets its own.
 pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
@@ -62,6 +62,13 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         let listener = draft.listener(&own, 6380, keys);
         for url in urls.iter().filter(|_| at == 0) {
             draft.via("REDIS_URL", url, &listener, &user);
+        }
+        if let Err(error) = connect(&server.direct).await {
+            let node = server.direct.address();
+            draft.steps.note(format!(
+                "Warning: {node} can't be reached, so its listener is not tried: {error}."
+            ));
+            continue;
         }
         draft.ways.push(Way {
             listener: own,

@@ -13,7 +13,7 @@ use async_trait::async_trait;
 
 use self::client::Client;
 use self::key::Key;
-use super::{Data, Profile, Reception, Scratch, Store, Stranger};
+use super::{Answers, Data, Profile, Reception, Scratch, Store, Stranger};
 use crate::base::url::Parts;
 use crate::clients::redis::Connection;
 use crate::clients::redis::replies::info_fields;
@@ -22,10 +22,9 @@ use crate::endpoint::{Endpoint, Reading, UrlError};
 use crate::hold::OwnPort;
 use crate::locks::sentinel_service;
 use crate::report::{Proof, Report};
-use crate::setup::draft::Draft;
+use crate::setup::draft::{Draft, Way};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
-use crate::setup::trial::{Answers, Way};
 use crate::wire::report::PROOF;
 
 pub(super) struct Redis;

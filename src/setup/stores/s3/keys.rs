@@ -31,7 +31,7 @@ impl Signer {
         let Some(keys) = keys else {
             return Ok((Signer::Job, None));
         };
-        let (signer, source) = match draft.wishes.role.clone() {
+        let (signer, source) = match draft.wishes.role.source() {
             Some(role) => {
                 draft.steps.note(format!(
                     "{}: the job gets all rights of the gate's role, also for reads. So give that role the job's rights, and no others.",

@@ -10,6 +10,7 @@ use std::net::IpAddr;
 use serde_json::json;
 
 use super::keys::{KeyFiles, Signer};
+use super::own_signature::address_of_sts;
 use super::{is_amazon, is_minio};
 use crate::clients::aws::Keys;
 use crate::setup::draft::{Draft, shell};
@@ -45,14 +46,23 @@ pub(super) async fn of(
             let gate = source_for_store(first.url).await?;
             let steps = match is_amazon(first) {
                 true => by_bucket_policy(buckets, gate),
-                false => {
-                    firewall(&first.url.address(), &[gate])
-                        + "\nThis also closes STS, if that has the same address."
-                }
+                false => warning_of_sts(first, keys).to_owned() + &firewall(&first.url.address(), &[gate]),
             };
             format!("{steps}{}\n{BY_ACCOUNT}", draft.warning_of_one_host())
         }
     })
+}
+
+/// MinIO and Ceph give out keys at the address of S3.
+fn warning_of_sts(bucket: &Location<'_>, keys: Option<&Keys>) -> &'static str {
+    let may_be_closed = address_of_sts().is_none_or(|sts| sts.address() == bucket.url.address());
+    match keys.is_none() && may_be_closed {
+        true => {
+            "Warning: if the job gets its keys from STS at this store, the next step closes that too. First give STS an address of its \
+             own, by a proxy that passes only POST /, and add a rule for that proxy's address to the step.\n"
+        }
+        false => "",
+    }
 }
 
 /// `files` have the gate's keys. Each command can be repeated, and the job's rights change last.

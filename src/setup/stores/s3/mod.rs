@@ -169,7 +169,7 @@ fn permanent_keys<'p>(draft: &mut Draft, bucket: &'p Location<'_>) -> io::Result
             "init has found no keys in AWS_ACCESS_KEY_ID or a profile"
         }
     };
-    if draft.wishes.role.is_some() {
+    if draft.wishes.role.source().is_some() {
         return Err(io::Error::other(format!(
             "the gate lends its role only to a job whose login it checks, but {why}; give the job permanent keys that may only \
              read, or leave out the gate's role"

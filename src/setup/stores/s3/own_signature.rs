@@ -6,7 +6,6 @@
 use std::io;
 
 use super::VARIABLE;
-use crate::base::url::Parts;
 use crate::clients::http::field;
 use crate::clients::variable;
 use crate::endpoint::Endpoint;
@@ -46,12 +45,8 @@ pub(super) fn by_proxy(draft: &mut Draft, url: &Endpoint, host: &str, listener: 
         ));
     }
     let gate = draft.url_at(listener, &url.without_path(), "");
-    let sts = variable("AWS_ENDPOINT_URL_STS");
-    let sts = sts
-        .as_deref()
-        .and_then(Parts::split)
-        .filter(|sts| sts.scheme == "http");
-    let direct = Vec::from_iter([NOT_BY_PROXY].into_iter().chain(sts.map(|sts| sts.hosts)));
+    let sts = address_of_sts().filter(|sts| sts.family() == "http");
+    let direct = Vec::from_iter([NOT_BY_PROXY].into_iter().chain(sts.as_ref().map(Endpoint::host)));
     let has_port = url.address().eq_ignore_ascii_case(host);
     draft.steps.proxy = Some(Proxy {
         variables: vec![
@@ -72,6 +67,12 @@ pub(super) fn by_proxy(draft: &mut Draft, url: &Endpoint, host: &str, listener: 
         url.address()
     ));
     Ok(gate)
+}
+
+/// `None` if the job leaves that to its tools.
+pub(super) fn address_of_sts() -> Option<Endpoint> {
+    let named = variable("AWS_ENDPOINT_URL_STS").or_else(|| variable("AWS_ENDPOINT_URL"));
+    Endpoint::read(&named?).ok()
 }
 
 /// The other local ports, and where machines and containers get the keys of their roles.

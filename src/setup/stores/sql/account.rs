@@ -9,9 +9,8 @@ use std::io;
 use super::{Database, Way, login_of};
 use crate::clients::{ClientError, Rejection};
 use crate::endpoint::{Endpoint, UrlError};
-use crate::setup::draft::{Draft, LockStep, Yaml, yaml};
+use crate::setup::draft::{self, Draft, LockStep, Yaml, yaml};
 use crate::setup::stores::drafting::{check_store, firewall, grouped, source_for_store, upstream_tls};
-use crate::setup::trial;
 
 /// One account of the job at a server.
 pub(in crate::setup::stores) struct Account<'u> {
@@ -201,7 +200,7 @@ impl<'u> Account<'u> {
                 .as_ref()
                 .map(|entrance| if is_missing { entrance } else { database });
             draft.ways.extend(tried.map(|tried| {
-                trial::Way {
+                draft::Way {
                     listener: name.into(),
                     via,
                     store: self
@@ -233,7 +232,7 @@ impl<'u> Account<'u> {
     /// Adds a lock-down that closes the server to this account.
     pub fn lock_down(&self, draft: &mut Draft, steps: &str) {
         draft.steps.lock_down.push(format!(
-            "{steps}\nOther users keep their access. If another application logs in as {}, give it a user of its own first.{}",
+            "If another application logs in as {}, first give it a user of its own. Other users keep their access.\n{steps}{}",
             self.user,
             draft.warning_of_one_host()
         ));

@@ -10,14 +10,14 @@ use async_trait::async_trait;
 pub(super) use self::account::Account;
 pub(super) use self::neighbours::Neighbours;
 pub(super) use self::table::Table;
-use super::Store;
+use super::{Answers, Store};
 use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login, UrlError};
 use crate::hold::OwnPort;
 use crate::report::{Proof, Report};
+use crate::setup::draft;
 use crate::setup::guard::Product;
 use crate::setup::place::Gate;
-use crate::setup::trial::{self, Answers};
 use crate::wire::report::PROOF;
 
 #[async_trait(?Send)]
@@ -94,7 +94,7 @@ pub(super) async fn proof(database: &dyn Database, gate: &Gate) -> Result<Option
 /// `question` gives one value that tells accounts and databases apart. Of several servers, the gate chooses one.
 pub(super) async fn read_both_ways(
     database: &dyn Database,
-    way: &trial::Way,
+    way: &draft::Way,
     port: &OwnPort,
     question: &str,
 ) -> Result<Answers, ClientError> {

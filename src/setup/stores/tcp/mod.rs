@@ -4,15 +4,14 @@ use std::io::{self, ErrorKind};
 
 use async_trait::async_trait;
 
-use super::{Created, Data, Profile, Reception, Scratch, Store, Stranger};
+use super::{Answers, Created, Data, Profile, Reception, Scratch, Store, Stranger};
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
 use crate::hold::{OwnPort, Token};
 use crate::report::Refusal;
-use crate::setup::draft::Draft;
+use crate::setup::draft::{Draft, Way};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
-use crate::setup::trial::{Answers, Way};
 use crate::wire::destination::Answer;
 
 pub(super) struct Tcp;

@@ -1,0 +1,61 @@
+//! The options that give the gate a role for S3.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::whole_path;
+use crate::clients::aws::{Keys, Source, StsUrl, WebIdentity, split_words};
+use crate::endpoint::variable_os;
+
+/// Where the gate gets its own keys for S3.
+#[derive(clap::Args, Clone)]
+pub(crate) struct Role {
+    /// The gate uses this role for S3, by web identity.
+    #[arg(long = "role", value_name = "ARN", requires_all = ["role_token", "sts"])]
+    arn: Option<String>,
+    /// The file with the gate's web identity token.
+    #[arg(long, value_name = "FILE", requires = "arn")]
+    role_token: Option<PathBuf>,
+    /// Where the gate gets the role's keys, as https://sts.eu-west-1.amazonaws.com.
+    #[arg(long, value_name = "URL", requires = "arn", value_parser = StsUrl::parse)]
+    sts: Option<StsUrl>,
+    /// The gate gets its keys for S3 from this command, as the AWS tools do. No shell runs it.
+    #[arg(long, value_name = "COMMAND", conflicts_with = "arn", value_parser = command)]
+    credential_process: Option<Source>,
+}
+
+impl Role {
+    pub(crate) fn source(&self) -> Option<Source> {
+        self.credential_process.clone().or_else(|| self.web_identity())
+    }
+
+    /// Asks for keys once. Here a command can show its messages, which the gate drops.
+    pub(crate) async fn check(&self) -> io::Result<()> {
+        match self.source() {
+            Some(source) => Ok(Keys::fetch(source, None).await.map(drop)?),
+            None => Ok(()),
+        }
+    }
+
+    fn web_identity(&self) -> Option<Source> {
+        let sts_url = self.sts.clone()?;
+        let authority = variable_os("AWS_CA_BUNDLE").or_else(|| variable_os("SSL_CERT_FILE"));
+        Some(Source::WebIdentity(WebIdentity {
+            role_arn: self.arn.clone()?,
+            token_file: self.role_token.clone()?,
+            ca_file: authority.filter(|_| sts_url.has_tls()).map(Into::into),
+            sts_url,
+            session_name: None,
+            duration: None,
+        }))
+    }
+}
+
+/// A program in a folder gets its whole path, because the gate may start in another one.
+fn command(text: &str) -> Result<Source, &'static str> {
+    let mut words = split_words(text).ok_or("it is empty, or has a quote or a backslash without an end")?;
+    if words[0].contains('/') {
+        words[0] = whole_path(Path::new(&words[0])).map_err(|_| "give its whole path")?;
+    }
+    Ok(Source::Process(words))
+}

@@ -1,0 +1,62 @@
+//! Asks the server which account it gives this host.
+
+use std::io;
+
+use crate::setup::draft::Draft;
+use crate::setup::stores::drafting::{source_for_store, takes_any_password};
+use crate::setup::stores::sql::{Account, Neighbours};
+
+/// What the server says about a login from this host. Without a login, these are the usual values.
+pub(super) struct Facts {
+    pub product: Option<String>,
+    /// It tells servers apart.
+    pub server: Option<String>,
+    /// This host, as the server sees it.
+    pub gate: String,
+    /// The pattern for the account's hosts.
+    pub hosts: String,
+}
+
+impl Facts {
+    /// It sends no wrong password, because that could lock the account. A server that checks none names no account.
+    pub async fn of(draft: &Draft, account: &Account<'_>, neighbours: &Neighbours) -> io::Result<Facts> {
+        let answer = account.ask(QUESTION).await?.concat();
+        let [product, gate, current, server] = Vec::from_iter(answer.splitn(4, '\n'))[..] else {
+            if draft.lends_address() {
+                return Err(io::Error::other(
+                    "init must log in to see which account the server gives this host; put the job's password into MYSQL_PWD",
+                ));
+            }
+            return Ok(Facts {
+                product: None,
+                server: None,
+                gate: source_for_store(&account.server).await?.to_string(),
+                hosts: "%".into(),
+            });
+        };
+        let (user, hosts) = current.rsplit_once('@').unwrap_or_default();
+        if user != account.user || hosts.is_empty() {
+            return Err(takes_any_password(
+                "drop the anonymous accounts, and start the server without skip-grant-tables",
+            ));
+        }
+        // After its lock-down, that is as it should be.
+        let is_known = neighbours.own.is_some();
+        if draft.lends_address() && !is_known && !hosts.contains(['%', '_', '/']) {
+            return Err(io::Error::other(format!(
+                "the account '{user}'@'{hosts}' is only for this host, and the gate would lend it to the hosts of --jobs; drop or \
+                 rename it, so that this host has the job's own account, such as '{user}'@'%'"
+            )));
+        }
+        Ok(Facts {
+            product: Some(product.into()),
+            server: Some(server.into()),
+            gate: gate.into(),
+            hosts: hosts.into(),
+        })
+    }
+}
+
+const QUESTION: &str = "SELECT CONCAT_WS('\n', \
+    CONCAT(IF(@@version LIKE '%MariaDB%', 'MariaDB ', 'MySQL '), SUBSTRING_INDEX(@@version, '-', 1)), \
+    SUBSTRING_INDEX(USER(), '@', -1), CURRENT_USER(), @@hostname, @@port, @@datadir)";
