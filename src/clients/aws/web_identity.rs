@@ -75,8 +75,7 @@ impl WebIdentity {
             .header("content-type", "application/x-www-form-urlencoded")
             .body(Full::from(self.form(token)))
             .map_err(io::Error::other)?;
-        let port = url.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
-        let socket = dial((self.sts_url.host(), port)).await?;
+        let socket = dial((self.sts_url.host(), self.sts_url.port())).await?;
         let stream = match tls {
             Some(tls) => tls.connect(socket).await?,
             None => Stream::tcp(socket),
@@ -99,6 +98,15 @@ impl WebIdentity {
 }
 
 impl StsUrl {
+    /// `HOST:PORT`.
+    pub fn address(&self) -> String {
+        format!("{}:{}", self.0.host().unwrap_or_default(), self.port())
+    }
+
+    fn port(&self) -> u16 {
+        self.0.port_u16().unwrap_or(if self.has_tls() { 443 } else { 80 })
+    }
+
     /// The error doesn't repeat the text, because that may have a password.
     pub fn parse(text: &str) -> Result<StsUrl, &'static str> {
         let is_sound = |url: &Uri| {

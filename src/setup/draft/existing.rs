@@ -11,7 +11,7 @@ use serde_json::Value;
 use tokio::net::lookup_host;
 
 use crate::base::url::{Host, Parts};
-use crate::endpoint::{Protocol, SCHEMES};
+use crate::endpoint::{Endpoint, Protocol, SCHEMES};
 
 /// The settings as a gate shows them, with all defaults. For a new file, it is empty.
 #[derive(Default, Deserialize)]
@@ -145,6 +145,14 @@ impl Listener {
     /// The rules that compare tokens.
     pub(crate) fn fenced(&self) -> impl Iterator<Item = &Rule> {
         self.rules().iter().filter(|rule| rule.owner != Owner::Nobody)
+    }
+
+    /// Whether it names an HTTP store as this URL does.
+    pub(crate) fn has_url_of(&self, store: &Endpoint) -> bool {
+        let own = self.upstream["url"]
+            .as_str()
+            .and_then(|own| Endpoint::read(own).ok());
+        own.is_some_and(|own| own.address() == store.address() && own.family() == store.family())
     }
 
     /// Each `HOST:PORT` of `upstream.url`, and the name of a service if they are Sentinels.

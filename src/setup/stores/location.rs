@@ -49,13 +49,7 @@ pub(super) async fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io:
             }
         }
     }
-    let has_name = |listener: &Listener| {
-        let own = listener.upstream["url"]
-            .as_str()
-            .and_then(|own| Endpoint::read(own).ok());
-        own.is_some_and(|own| own.address() == url.address() && own.family() == url.family())
-    };
-    listeners.retain(|listener| draft.has_alone(listener) && has_name(listener));
+    listeners.retain(|listener| draft.has_alone(listener) && listener.has_url_of(url));
     Ok(listeners)
 }
 

@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use serde_json::json;
 
 use super::keys::{KeyFiles, Signer};
-use super::own_signature::address_of_sts;
+use super::own_signature::sts_of;
 use super::{is_amazon, is_minio};
 use crate::clients::aws::Keys;
 use crate::setup::draft::{Draft, shell};
@@ -55,7 +55,7 @@ pub(super) async fn of(
 
 /// MinIO and Ceph give out keys at the address of S3.
 fn warning_of_sts(bucket: &Location<'_>, keys: Option<&Keys>) -> &'static str {
-    let may_be_closed = address_of_sts().is_none_or(|sts| sts.address() == bucket.url.address());
+    let may_be_closed = sts_of(bucket).is_none_or(|sts| sts.address() == bucket.url.address());
     match keys.is_none() && may_be_closed {
         true => {
             "Warning: if the job gets its keys from STS at this store, the next step closes that too. First give STS an address of its \

@@ -47,7 +47,7 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
         None => add_listener(draft, buckets, keys, host.as_deref())?,
     };
     let via = match &host {
-        Some(host) => own_signature::by_proxy(draft, url, host, &entrance.address)?,
+        Some(host) => own_signature::by_proxy(draft, first, host, &entrance.address)?,
         None => by_variable(draft, url, &entrance.address),
     };
     for bucket in buckets {

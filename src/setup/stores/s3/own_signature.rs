@@ -6,9 +6,8 @@
 use std::io;
 
 use super::VARIABLE;
-use crate::clients::http::field;
-use crate::clients::variable;
-use crate::endpoint::Endpoint;
+use crate::clients::aws::{Source, StsUrl};
+use crate::clients::http::{Login, field};
 use crate::setup::draft::{Draft, Proxy};
 use crate::setup::stores::location::{Location, in_short};
 
@@ -37,7 +36,13 @@ pub(super) async fn needed_host(draft: &mut Draft, bucket: &Location<'_>) -> io:
 }
 
 /// Adds the options for the proxy. Returns the gate's URL.
-pub(super) fn by_proxy(draft: &mut Draft, url: &Endpoint, host: &str, listener: &str) -> io::Result<String> {
+pub(super) fn by_proxy(
+    draft: &mut Draft,
+    bucket: &Location<'_>,
+    host: &str,
+    listener: &str,
+) -> io::Result<String> {
+    let url = bucket.url;
     if draft.steps.proxy.is_some() {
         return Err(io::Error::other(
             "two stores need their own names in the job's signature, but a job has only one proxy; give it permanent keys, so \
@@ -45,8 +50,14 @@ pub(super) fn by_proxy(draft: &mut Draft, url: &Endpoint, host: &str, listener: 
         ));
     }
     let gate = draft.url_at(listener, &url.without_path(), "");
-    let sts = address_of_sts().filter(|sts| sts.family() == "http");
-    let direct = Vec::from_iter([NOT_BY_PROXY].into_iter().chain(sts.as_ref().map(Endpoint::host)));
+    let sts = sts_of(bucket).filter(|sts| !sts.has_tls()).map(StsUrl::address);
+    if sts == Some(url.address()) {
+        return Err(io::Error::other(
+            "the store needs its own name in the job's signature, so the job must take hold's port as its proxy. But that would \
+             also get the requests for STS; give STS another name or port, or https",
+        ));
+    }
+    let direct = Vec::from_iter([NOT_BY_PROXY].into_iter().chain(sts.as_deref()));
     let has_port = url.address().eq_ignore_ascii_case(host);
     draft.steps.proxy = Some(Proxy {
         variables: vec![
@@ -69,10 +80,15 @@ pub(super) fn by_proxy(draft: &mut Draft, url: &Endpoint, host: &str, listener: 
     Ok(gate)
 }
 
-/// `None` if the job leaves that to its tools.
-pub(super) fn address_of_sts() -> Option<Endpoint> {
-    let named = variable("AWS_ENDPOINT_URL_STS").or_else(|| variable("AWS_ENDPOINT_URL"));
-    Endpoint::read(&named?).ok()
+/// Where the job gets its keys, if that is known.
+pub(super) fn sts_of<'b>(bucket: &'b Location<'_>) -> Option<&'b StsUrl> {
+    let Login::S3(keys) = &bucket.login else {
+        return None;
+    };
+    match keys.source.as_deref()? {
+        Source::WebIdentity(identity) => Some(&identity.sts_url),
+        Source::Process(_) => None,
+    }
 }
 
 /// The other local ports, and where machines and containers get the keys of their roles.
