@@ -54,12 +54,12 @@ pub(super) struct AdminOptions {
 }
 
 impl AdminOptions {
-    /// As with `-c FILE` alone.
-    pub(super) fn of_file(path: &std::path::Path) -> AdminOptions {
-        AdminOptions {
+    /// As with `-c FILE` alone, but only if a gate is seen to have started with this file.
+    pub(super) fn of_started(path: &std::path::Path) -> Option<AdminOptions> {
+        find::has_started(path).then(|| AdminOptions {
             config: Some(path.to_owned()),
             ..AdminOptions::default()
-        }
+        })
     }
 
     /// A client for the admin address that the options name.

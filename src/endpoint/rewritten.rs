@@ -2,6 +2,8 @@
 
 use std::borrow::Borrow;
 
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+
 use super::options::Setting;
 use super::tls_options::{AS_LIBPQ, TlsOptions, setting};
 use super::variable;
@@ -71,7 +73,12 @@ impl Endpoint {
         }
         // JDBC takes no login before the host.
         let login = before_host(if scheme.starts_with("jdbc:") { "" } else { user });
-        with_query(format!("{scheme}://{login}{address}{path}"), &options)
+        let url = with_query(format!("{scheme}://{login}{address}{path}"), &options);
+        // SQLAlchemy, which names its driver after a plus, doesn't decode a database's name.
+        match scheme.contains('+') {
+            true => url,
+            false => utf8_percent_encode(&url, NOT_IN_URLS).collect(),
+        }
     }
 
     pub(crate) fn without_path(&self) -> Endpoint {
@@ -131,3 +138,6 @@ fn with_query(url: String, options: &[impl Borrow<str>]) -> String {
         format!("{url}?{}", options.join("&"))
     }
 }
+
+/// People type these, and clients refuse them.
+const NOT_IN_URLS: &AsciiSet = &CONTROLS.add(b' ').add(b'<').add(b'>');

@@ -7,6 +7,7 @@ import sys
 
 import providers
 import sts
+from guide import ROOT
 from hosts import AS_SERVER, GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
 from init import PASSWORD, Steps
 from providers import CA, A, B, C, Postgres, certify, point, start_nginx, start_redis
@@ -109,6 +110,39 @@ def mariadb():
     again = "mariadb $AT -e 'CREATE OR REPLACE PROCEDURE run(who text) SELECT who'; mariadb-dump --routines $AT"
     sh(JOB1, "cat > job", f"#!/bin/sh -e\n{through}{again}")
     assert "SELECT who" in sh(JOB1, steps.hold)
+    sh(GATE, as_user("admin"), way_back())
+    sh(JOB1, client, "SELECT * FROM runs")
+
+
+def way_back():
+    return re.search("`(RENAME USER .* TO job_locked[^`]*)`", (ROOT / "docs/lock-down.md").read_text())[1].replace("HOST", GATE.address)
+
+
+def oracle():
+    """Without a right that the step names, its server doesn't move the account of a view."""
+    programs = f"{sys.argv[2]}/mysql-server/bin"
+    server = f"{AS_SERVER} {programs}/mysqld --no-defaults --datadir={DATA}/store/db --innodb-redo-log-capacity=16M --innodb-doublewrite=OFF"
+    sh(STORE, f"{server} --initialize-insecure")
+    start(STORE, f"{server} --socket={DATA}/socket --mysqlx=OFF --skip-name-resolve --connect-timeout=120")
+    root = f"MYSQL_PWD= {programs}/mysql --no-defaults -S {DATA}/socket -u root"
+    until(STORE, f"{root} -e 'CREATE DATABASE my_app'")
+    rights = "SELECT, CREATE, CREATE USER ON *.* TO admin WITH GRANT OPTION; GRANT ALL ON `my%`.* TO admin WITH GRANT OPTION"
+    sh(STORE, root, f"CREATE USER admin IDENTIFIED BY 'admin', job IDENTIFIED BY '{PASSWORD}'; GRANT {rights}; GRANT ALL ON my_app.* TO job")
+    os.environ.update(MYSQL_PWD=PASSWORD)
+    job, admin = f"{programs}/mysql --no-defaults -u job my_app", f"MYSQL_PWD=admin {programs}/mysql --no-defaults -h store -u admin"
+    sh(JOB1, job + " -h store", "CREATE VIEW seen AS SELECT 1")
+    steps = Steps.begin(INIT + "mysql://job@store/my_app", "PORT=${DATABASE_URL##*:}; " + job + " -h 127.0.0.1 -P ${PORT%/*} -e 'TABLE seen'")
+    for _ in range(2):
+        sh(GATE, admin, steps.preparation)
+    assert "definer" in sh(GATE, f"! {admin} 2>&1", steps.lines(""))
+    sh(JOB1, steps.hold)
+    right = re.search(r"administrator with (\w+)", steps.text)[1]
+    sh(STORE, root, f"GRANT {right} ON *.* TO admin")
+    for _ in range(2):
+        sh(GATE, admin, steps.lines(""))
+    sh(JOB1, f"{steps.hold}; ! {job} -h store -e ''")
+    sh(GATE, admin, way_back())
+    sh(JOB1, job + " -h store", "TABLE seen")
 
 
 def neon():
@@ -210,7 +244,7 @@ def two_sites():
     def site(name, more=""):
         point(A, name=name)
         certify(name, name, name)
-        tls = f"listen 9443 ssl; ssl_certificate {name}.crt; ssl_certificate_key {name}.key;"
+        tls = f"listen 80; listen 443 ssl; listen 9443 ssl; ssl_certificate {name}.crt; ssl_certificate_key {name}.key;"
         return f"server {{ listen 9002; {tls} server_name {name}; root {name}; dav_methods PUT DELETE MOVE; {more} }}"
 
     sites = site("first") + site("second", "include lock-down;") + site("picky", "if ($http_via) { return 403; }")
@@ -222,12 +256,19 @@ def two_sites():
     for at, url in enumerate(["http://second:9002/own", "https://second:9443/own"]):
         steps = Steps.begin(f"{INIT} {url} -o {at}.yaml", job)
         steps.assert_open()
-    sh(JOB2, f"curl -f -X PUT -d any -H 'Fencing-Token: {2**62}' -H 'Host: first' http://{GATE.address}:8080/own/any")
-    for edit, cure in [("s/^    upstream:/    s3: {}\\n&/; s/host: /credentials: { bearer: { token_file: 0.admin-token } }\\n      &/", "credentials.s3.host"), ('s/"files.own"/"{host}"/', "depend on the host")]:
-        assert cure in (said := sh(GATE, f"sed '{edit}' 0.yaml > wrong.yaml; ! fencegate check -c wrong.yaml 2>&1")), said
     (DATA / "store/lock-down").write_text(steps.lines(""))
     load(sites)
     steps.assert_closed()
+    sh(JOB2, f"curl -f -X PUT -d any -H 'Fencing-Token: {2**62}' -H 'Host: first' http://{GATE.address}:8080/own/any")
+    sh(STORE, "mkdir 'second/My Files'")
+    steps = Steps.begin(INIT + "'http://second:9002/My Files' -o space.yaml", "curl -f -X PUT -d 1 $STORE_URL/a")
+    sh(JOB1, steps.hold)
+    said = sh(GATE, "! fencegate init --add --name nightly -o 0.yaml http://first:9002/own 2>&1")
+    assert "may be the site" in said and "gate of its own" in said, said
+    sh(GATE, INIT + "http://second/own -o usual.yaml")
+    assert "two locks" in sh(GATE, "! fencegate init --add --name other -o usual.yaml https://second/own 2>&1")
+    for edit, cure in [("s/^    upstream:/    s3: {}\\n&/; s/host: /credentials: { bearer: { token_file: 0.admin-token } }\\n      &/", "credentials.s3.host"), ('s/"files.own"/"{host}"/', "depend on the host")]:
+        assert cure in (said := sh(GATE, f"sed '{edit}' 0.yaml > wrong.yaml; ! fencegate check -c wrong.yaml 2>&1")), said
     assert sh(STORE, "find first -type f; cat second/own/sub/index.html") == "job2"
 
 
@@ -318,5 +359,5 @@ def gate_with_a_role():
 
 
 if __name__ == "__main__":
-    databases = [rds, cloud_sql, mariadb, neon, elasticache, redis_that_saves_its_users_elsewhere, cluster_by_one_name]
+    databases = [rds, cloud_sql, mariadb, oracle, neon, elasticache, redis_that_saves_its_users_elsewhere, cluster_by_one_name]
     main(*databases, two_sites, job_with_a_role, amazons_name, gate_with_a_role)

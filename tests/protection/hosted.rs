@@ -18,6 +18,11 @@ fn the_steps_for_mariadb_need_no_root_and_harm_nothing_if_they_fail() {
 }
 
 #[test]
+fn the_steps_for_oracles_mysql_name_the_right_that_they_need() {
+    with_programs(&["mysql-server"], "hosted.py", "oracle");
+}
+
+#[test]
 fn postgres_behind_a_proxy_with_an_allow_list_is_protected() {
     on_several_hosts("hosted.py", "neon");
 }

@@ -103,6 +103,7 @@ def start_nginx(servers):
     """Returns a function that loads other `server` blocks."""
     temporary = "".join(f"{kind}_temp_path temp;" for kind in ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"])
     running = []
+    sh(STORE, "echo 0 > /proc/sys/net/ipv4/ip_unprivileged_port_start")
 
     def load(servers):
         for server in running:

@@ -125,6 +125,10 @@ def mariadb_and_redis():
     sh(JOB1, more.as_holder(7, ADDRESS + "redis-cli -e -p $PORT --user other SET closed 1", via=1))
     assert {name: mark for name, mark in marks().items() if "billing" not in name} == {"mysql/own": "7", "redis/keys": "7"}
 
+    # The copy has the admin address of the running gate.
+    said = sh(GATE, "sed s/fence.marks/copy.marks/ fence.yaml > copy.yaml; fencegate init --add -o copy.yaml --name billing mysql://other@store/later")
+    assert "sees no gate" in said, said
+
     # An edit that no reload can apply.
     FILE.write_text(FILE.read_text() + "log: { format: json }\n")
     said = sh(GATE, "fencegate init --add --name billing mysql://other@store/later")

@@ -45,6 +45,10 @@ pub(super) fn gate_of(file: &Path, has_own_token: bool) -> Result<Found, Failed>
     })
 }
 
+pub(super) fn has_started(file: &Path) -> bool {
+    !started_with(file, &Note::all()).is_empty()
+}
+
 /// The gate at the default admin address. Its own user and root get its token from its note.
 pub(super) fn usual_gate() -> Found {
     let bind = SocketAddr::from((Ipv4Addr::LOCALHOST, 9901));

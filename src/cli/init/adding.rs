@@ -30,16 +30,18 @@ pub(super) fn refuse_shared_names(before: &Config, after: &Config) -> Result<(),
     Ok(())
 }
 
-/// Asks the gate of this file, if one answers here.
+/// Another gate may have the admin address in the file, so only one that was started with it is asked.
 pub(super) fn start_of(path: &Path, after: &Config) -> Start {
-    let client = AdminOptions::of_file(path).client();
-    match client.and_then(|client| client.call("GET", "/api/v1/config", None, TIME_LIMIT)) {
-        Ok(reply) if reply.status == 200 => match keys_for_restart(&reply.value, after) {
-            keys if keys.is_empty() => Start::Reload,
-            keys => Start::Restart(keys),
-        },
-        Ok(_) => Start::Reload,
-        Err(_) => Start::Unknown,
+    let Some(options) = AdminOptions::of_started(path) else {
+        return Start::Unknown;
+    };
+    let client = options.client();
+    let reply = client.and_then(|client| client.call("GET", "/api/v1/config", None, TIME_LIMIT));
+    let running = reply.ok().filter(|reply| reply.status == 200);
+    match running.map(|reply| keys_for_restart(&reply.value, after)) {
+        Some(keys) if !keys.is_empty() => Start::Restart(keys),
+        // A reload says so too if it can't apply the file.
+        Some(_) | None => Start::Reload,
     }
 }
 

@@ -178,7 +178,7 @@ impl Listener {
             Owner::Unnamed | Owner::Nobody => "a lock that the file doesn't name".into(),
         };
         io::Error::other(format!(
-            "two locks would share {what}: the rule {} of the listener {} fences it for {other}. Tokens of different locks \
+            "two locks would share {what}: the rule {:?} of the listener {:?} fences it for {other}. Tokens of different locks \
              can't be compared, so one job would shut the other out, or overwrite its data. {cure}, or let both take one lock",
             rule.name, self.name
         ))
@@ -187,7 +187,7 @@ impl Listener {
     /// For data that the same job has in the file.
     pub(crate) fn has_already(&self, rule: &Rule, what: &str) -> io::Error {
         io::Error::other(format!(
-            "the rule {} of the listener {} fences {what} for this lock already; for another job, give its lock's name to --name",
+            "the rule {:?} of the listener {:?} fences {what} for this lock already; for another job, give its lock's name to --name",
             rule.name, self.name
         ))
     }

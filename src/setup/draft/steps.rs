@@ -43,7 +43,7 @@ pub(crate) enum Start {
     Reload,
     /// The running gate has other values for these keys, and no reload can change them.
     Restart(Vec<String>),
-    /// No gate answers for the changed file.
+    /// No gate is seen to run with the changed file.
     Unknown,
 }
 
@@ -103,7 +103,7 @@ impl Draft {
         lines.push(match start {
             Start::Serve => format!("\n1. Start the gate on this host:\n    fencegate serve -c {file}"),
             Start::Unknown => format!(
-                "\n1. No gate of this file has answered. If one runs, let it read the file with `fencegate reload`. Otherwise start it:\n    \
+                "\n1. init sees no gate that runs with this file. If there is one, let it read the file with `fencegate reload`. Otherwise start it:\n    \
                  fencegate serve -c {file}"
             ),
             Start::Reload => format!(
@@ -184,7 +184,7 @@ impl Draft {
     pub fn run_again(&self, options: &str) -> String {
         let undo = match self.existing.listeners.is_empty() {
             true => "remove the written files",
-            false => "undo the change",
+            false => "undo the lines with + and - in the file",
         };
         format!("{undo} before step 1, and run init again with {options}")
     }

@@ -13,7 +13,7 @@ use crate::clients::{ClientError, connect};
 use crate::endpoint::Endpoint;
 use crate::hold::{DEFAULT_HEADER, OwnPort};
 use crate::net::Stream;
-use crate::setup::draft::existing::Listener;
+use crate::setup::draft::existing::{Listener, Rule};
 use crate::setup::draft::{Draft, Way, Yaml, yaml};
 
 pub(super) struct Location<'u> {
@@ -38,19 +38,37 @@ pub(super) async fn look<'u>(urls: &[&'u Endpoint]) -> io::Result<(Vec<Location<
 /// The listeners that the file has for this job at this server. It is an error if the file has one of the places.
 pub(super) async fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io::Result<Vec<Listener>> {
     let url = places[0].url;
-    let mut listeners = draft.existing.at(url.protocol, &[url.address()], None).await;
+    let mut addresses = vec![url.address()];
+    // A site often has both schemes.
+    if let Some((host, "80" | "443")) = url.address().rsplit_once(':') {
+        addresses = vec![format!("{host}:80"), format!("{host}:443")];
+    }
+    let mut listeners = draft.existing.at(url.protocol, &addresses, None).await;
     for listener in &listeners {
         for Location { path, .. } in places {
-            let what = format!("/{path}, or data in it");
-            match listener.fenced().find(|rule| rule.may_reach(path)) {
-                Some(rule) if draft.owns(&rule.owner) => return Err(listener.has_already(rule, &what)),
-                Some(rule) => return Err(listener.shared(rule, &what, "Give each job a folder of its own")),
-                None => {}
+            if let Some(rule) = listener.fenced().find(|rule| rule.may_reach(path)) {
+                return Err(overlap(draft, listener, rule, url, path));
             }
         }
     }
     listeners.retain(|listener| draft.has_alone(listener) && listener.has_url_of(url));
     Ok(listeners)
+}
+
+fn overlap(draft: &Draft, listener: &Listener, rule: &Rule, url: &Endpoint, path: &str) -> io::Error {
+    let what = format!("/{path}, or data in it");
+    let if_same = match draft.owns(&rule.owner) {
+        true => listener.has_already(rule, &what),
+        false => listener.shared(rule, &what, "Give each job a folder of its own"),
+    };
+    match listener.has_url_of(url) {
+        true => if_same,
+        false => io::Error::other(format!(
+            "this may be the site {}, which has the same address. If it has other data, give it a gate of its own, with -o and \
+             without --add. If it has the same, {if_same}",
+            listener.upstream["url"]
+        )),
+    }
 }
 
 /// A read of a file that doesn't exist, and outside S3 a look at the folder.
@@ -167,6 +185,11 @@ impl<'u> Location<'u> {
                 "a fence for each {kind}. Put the job's in place of {} below",
                 kind.to_uppercase()
             ),
+            path if kind == "bucket"
+                && let Some((bucket, folder)) = path.split_once('/') =>
+            {
+                format!("the folder {folder} in the bucket {bucket}")
+            }
             path => format!("the {kind} {path}"),
         }
     }

@@ -150,12 +150,12 @@ impl Location<'_> {
         match self.server().split('/').next() {
             // `limit_except` would turn off checks of the location, such as an `if`. These lines can only refuse.
             Some("nginx") => format!(
-                r#"nginx: add this at the top of the server block of {site}, and reload:
+                r#"nginx: add this at the top of each server block that serves this folder of {site}, also for its other ports, and reload:
     set $fencegate "$request_method $remote_addr $uri/";
     if ($fencegate ~ "^(?!GET |HEAD |OPTIONS |PROPFIND )\S+ (?!\Q{gate}\E )\S+ \Q{folder}\E") {{ return 403; }}"#
             ),
             Some("Apache") => format!(
-                "Apache: add this after all other <Location> sections for {site}, and reload:\n    <Location \"{folder}\">\n    AuthMerging And\n    \
+                "Apache: add this after all other <Location> sections, in each virtual host that serves this folder of {site}, also for its other ports, and reload:\n    <Location \"{folder}\">\n    AuthMerging And\n    \
                  Require method GET OPTIONS PROPFIND\n    Require ip {gate}\n    </Location>"
             ),
             _ => firewall(&self.url.address(), &[gate]),

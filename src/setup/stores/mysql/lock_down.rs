@@ -24,12 +24,13 @@ pub(super) async fn by_account(
         format!("RENAME USER '{user}'@'{hosts}' TO '{user}'@'{gate}', {stand_in} TO '{user}'@'{hosts}'");
     Ok(format!(
         "MySQL: this moves the job's account to the gate's address. Warning: the job is then no longer the DEFINER of its views, \
-         triggers, routines and events. They go on working, but it can't dump its routines, or restore a dump that names the old \
-         DEFINER. Create them again through the gate to mend that. If the job needs this as it is, see --lock-down network in \
-         docs/hosted-stores.md. As the administrator:\n    \
+         triggers, routines and events. They go on working, but it can't dump its routines, use ALTER VIEW, or restore a dump that names \
+         the old DEFINER, until it has created them again through the gate. If it has such objects, Oracle's server takes this \
+         step only from an administrator with ALLOW_NONEXISTENT_DEFINER, or SET_USER_ID before 8.2. --lock-down network has none of \
+         these limits; see docs/hosted-stores.md. As the administrator:\n    \
          SET @failed = 0, @step = NULL; DROP USER IF EXISTS {stand_in}; CREATE USER {stand_in} ACCOUNT LOCK; {COUNT_ERRORS}{copies}\n    \
          SET @step = IF(@failed OR {is_moved}, {}, {}); {RUN}\n\
-         Then KILL the job's open sessions, and lock any other account of this user.",
+         Then KILL the sessions of {user} that SHOW PROCESSLIST has from other hosts. If mysql.user has further accounts of {user}, lock them.",
         text(&format!("DROP USER {stand_in}")),
         text(&rename),
     ))

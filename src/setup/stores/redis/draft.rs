@@ -190,7 +190,7 @@ impl Logins {
         );
         draft.steps.note(
             "Redis: most libraries take the password only from their URL, so add it to that of --via. For step 5, the job's user needs \
-             +client|kill +client|unblock, and --prefix if it may use only some keys.",
+             +client|kill +client|unblock. If it may use only some keys, give verify their beginning with --prefix.",
         );
         Ok(Logins {
             clients: vec![yaml! { name: "job", username: user, password_file: &*of_job }],

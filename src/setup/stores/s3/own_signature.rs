@@ -27,8 +27,8 @@ pub(super) async fn needed_host(draft: &mut Draft, bucket: &Location<'_>) -> io:
         local.is_some_and(|local| local.0 == named[0].0 && (local == named[0] || named[0] != named[1]));
     if is_same {
         draft.steps.note(format!(
-            "{}: the job keeps its own signature, so the store gets the name of hold's local port in Host. It answers to that \
-             as to its own name.",
+            "{}: the job keeps its own signature, so the store gets the name of hold's local port in Host. init has tried \
+             that, and got the same answer as under the store's own name.",
             bucket.url.address()
         ));
     }

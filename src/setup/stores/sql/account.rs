@@ -93,7 +93,8 @@ impl<'u> Account<'u> {
         }
         outcome.map_err(|error| {
             io::Error::other(format!(
-                "{error}. The server must take the job's login from this host. If it insists on TLS, use a host name from its certificate, and add ?sslrootcert=FILE"
+                "{error}. The server must take the job's login from this host, so check the user, its rights, and the password in \
+                 PGPASSWORD or MYSQL_PWD. If it insists on TLS, use a host name from its certificate, and add ?sslrootcert=FILE"
             ))
         })
     }
