@@ -307,7 +307,7 @@ class Store(http.server.BaseHTTPRequestHandler):
     def version_string(self):
         return "AmazonS3"
     def do_GET(self):
-        status, code = (403, "AccessDenied") if self.headers["host"] == "db" else (404, "NoSuchBucket")
+        status, code = (403, "AccessDenied") if self.headers["host"] == "db" or "alike" in self.path else (404, "NoSuchBucket")
         self.send_response(status)
         self.send_header("content-length", len(body := f"<Error><Code>{code}</Code></Error>".encode()))
         self.end_headers()
@@ -325,6 +325,7 @@ def amazons_name():
     until(GATE, "curl http://db")
     steps = Steps(sh(GATE, INIT + "http://db/lake/job"))
     assert steps.hold.startswith("AWS_ENDPOINT_URL_S3=http://db ") and "--catch db:80=" in steps.verify, steps.text
+    assert "--via http_proxy=" in sh(GATE, INIT + "http://db/alike -o alike.yaml")
     statement = json.loads(steps.lines(""))
     assert statement["Resource"] == "arn:aws:s3:::lake/job/*"
     assert set(statement["Condition"]["NotIpAddressIfExists"].values()) == {GATE.address}

@@ -22,6 +22,7 @@ def databases():
     assert "name one store" in sh(GATE, f"! fencegate init {GUARDS} redis://store 2>&1")
     assert "write TABLE=PATTERN" in sh(GATE, "! fencegate init --guard orders mysql://app@store/shop 2>&1")
     follow("postgres", close_postgres)
+    assert "a gate of its own" in sh(GATE, "! fencegate init --add -o postgres.yaml --name job redis://store 2>&1")
     follow("mysql", lambda lines: sh(STORE, MARIADB, "\n".join(lines)))
 
 

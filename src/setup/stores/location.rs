@@ -124,9 +124,9 @@ impl<'u> Location<'u> {
         self.ask(login, "GET", MISSING_FILE).await
     }
 
-    /// The job's read with this `Host`.
-    pub(super) async fn read_as(&self, host: &str) -> io::Result<Response<Bytes>> {
-        self.send(connect(self.url).await?, host, &self.login, "GET", MISSING_FILE)
+    /// The same read with this `Host`.
+    pub(super) async fn read_as(&self, host: &str, login: &Login) -> io::Result<Response<Bytes>> {
+        self.send(connect(self.url).await?, host, login, "GET", MISSING_FILE)
             .await
     }
 

@@ -4,6 +4,7 @@
 //! keeps that name, and takes the local port as its HTTP proxy.
 
 use std::io;
+use std::net::IpAddr;
 
 use super::VARIABLE;
 use crate::clients::aws::{Source, StsUrl};
@@ -11,28 +12,41 @@ use crate::clients::http::{Login, field};
 use crate::setup::draft::{Draft, Proxy};
 use crate::setup::stores::location::{Location, in_short};
 
-/// The store's own `Host`, unless the same store answers under the name of a local port.
+/// The store's own `Host`, unless the same store is shown to answer under the name of a local port.
 pub(super) async fn needed_host(draft: &mut Draft, bucket: &Location<'_>) -> io::Result<Option<String>> {
-    let own = bucket.url.host();
-    let mut answers = Vec::new();
-    for host in [own, own, "127.0.0.1:49152"] {
-        let answer = bucket.read_as(host).await;
-        // Two empty stores answer alike. MinIO tells them apart by this field; in Amazon's, it is random.
-        answers
-            .push(answer.map(|answer| (in_short(&answer), field(&answer, "x-amz-id-2").map(str::to_owned))));
+    if !takes_any_name(bucket).await? {
+        return Ok(Some(bucket.url.host().to_owned()));
     }
-    let local = answers.pop().and_then(Result::ok);
-    let named = answers.into_iter().collect::<io::Result<Vec<_>>>()?;
-    let is_same =
-        local.is_some_and(|local| local.0 == named[0].0 && (local == named[0] || named[0] != named[1]));
-    if is_same {
-        draft.steps.note(format!(
-            "{}: the job keeps its own signature, so the store gets the name of hold's local port in Host. init has tried \
-             that, and got the same answer as under the store's own name.",
-            bucket.url.address()
-        ));
+    draft.steps.note(format!(
+        "{}: the job keeps its own signature, so the store gets the name of hold's local port in Host. init has tried that, \
+         and the same store has answered.",
+        bucket.url.address()
+    ));
+    Ok(None)
+}
+
+/// Equal answers are not enough, because two empty stores look alike.
+async fn takes_any_name(bucket: &Location<'_>) -> io::Result<bool> {
+    const LOCAL: &str = "127.0.0.1:49152";
+    let named = bucket.read(&bucket.login).await?;
+    let local = match bucket.read_as(LOCAL, &bucket.login).await {
+        Ok(local) if in_short(&local) == in_short(&named) => local,
+        Ok(_) | Err(_) => return Ok(false),
+    };
+    // Each node of MinIO has its own value. Amazon's are random.
+    let [own_node, node] = [&named, &local].map(|answer| field(answer, "x-amz-id-2"));
+    let name = bucket.url.server_name();
+    if node.is_some() && node == own_node || name == "localhost" || name.parse::<IpAddr>().is_ok() {
+        return Ok(true);
     }
-    Ok((!is_same).then(|| own.to_owned()))
+    // Only the store that has given out temporary keys can tell them from wrong ones.
+    let Login::S3(keys) = &bucket.login else {
+        return Ok(false);
+    };
+    let wrong = bucket
+        .read_as(LOCAL, &Login::S3(keys.with_wrong_secret()))
+        .await?;
+    Ok(in_short(&wrong) != in_short(&local))
 }
 
 /// Adds the options for the proxy. Returns the gate's URL.
@@ -72,7 +86,7 @@ pub(super) fn by_proxy(
         gate: gate.clone(),
     });
     draft.steps.note(format!(
-        "{}: the store needs its own name in the job's signature, so hold's port is the job's HTTP proxy. Except at Amazon, \
+        "{}: the store may need its own name in the job's signature, so hold's port is the job's HTTP proxy. Except at Amazon, \
          the bucket must be in the path. Add its other hosts with plain HTTP to no_proxy. A tool that ignores http_proxy goes to the store \
          directly and without TLS, and only the lock-down of step 4 stops it.",
         url.address()
