@@ -48,7 +48,9 @@ pub(super) fn by_password(layout: &Layout, url: &Endpoint, user: &str, files: &P
     };
     let mut peers = String::new();
     if is_default && layout.servers.len() > 1 {
-        peers += "\n    for S in $ALL; do must $S CONFIG SET masterauth $KEY; must $S CONFIG REWRITE; done";
+        peers += &format!(
+            "\n    for S in {servers}; do must $S CONFIG SET masterauth $KEY; must $S CONFIG REWRITE; done"
+        );
     }
     if let Some(service) = layout.service().filter(|_| is_default) {
         peers += &format!(
@@ -66,17 +68,16 @@ pub(super) fn by_password(layout: &Layout, url: &Endpoint, user: &str, files: &P
     save() {{ if ask $1 CONFIG GET aclfile | tail -n +2 | grep -q .; then must $1 ACL SAVE; else must $1 CONFIG REWRITE; fi; }}
     KEY=$(cat {of_gate}) && test -w {of_gate} || stop "run this as the owner of the gate's files"
     if cmp -s {of_job} {of_gate}; then KEY=$(openssl rand -hex 20) || exit; fi
-    for S in $ALL; do must $S ACL SETUSER {user}; save $S; done
-    for S in $ALL; do must $S ACL SETUSER {user} ">$KEY"; save $S; done{peers}
+    for S in {servers}; do must $S ACL SETUSER {user}; save $S; done
+    for S in {servers}; do must $S ACL SETUSER {user} ">$KEY"; save $S; done{peers}
     echo $KEY > {of_gate} && sleep 3 || exit
-    for S in $ALL; do must $S ACL SETUSER {user} resetpass ">$KEY"; save $S; done; echo 'Redis is locked down' )"#
+    for S in {servers}; do must $S ACL SETUSER {user} resetpass ">$KEY"; save $S; done; echo 'Redis is locked down' )"#
     );
     format!(
         "Redis: give the user {user} a password that only the gate knows. The job keeps its own for the gate. Other clients of this \
          user need one of their own first, and the user default needs a password in any case. The server must be able to save \
-         its users in a file. On this host{whose}:\n{}\n\
-         Open connections stay logged in until CLIENT KILL USER {user}.",
-        steps.replace("in $ALL;", &format!("in {servers};"))
+         its users in a file. On this host{whose}:\n{steps}\n\
+         Open connections stay logged in until CLIENT KILL USER {user}."
     )
 }
 
