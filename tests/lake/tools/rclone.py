@@ -102,7 +102,7 @@ def write_by_host_name():
 
 @writes
 def write_without_keys_if_the_gate_has_them():
-    keys = {"ENV_AUTH": "false"} if GATE_HAS_KEYS else {}
+    keys = {"ENV_AUTH": "false", "ENDPOINT": ENDPOINT} if GATE_HAS_KEYS else {}
     rclone("copyto", "rows.csv", f"{TABLE}/unsigned", **keys)
 
 
