@@ -1,19 +1,17 @@
 //! Roles for S3. `roles.py` has the steps with MinIO's own STS.
 
-use std::path::Path;
-
-use super::on_several_hosts;
+use super::with_programs;
 use crate::harness::backends::{ProgramOutput, program, run};
-use crate::harness::{gate, skip};
+use crate::harness::gate;
 
 #[test]
 fn a_gates_keys_expire_and_no_write_fails_and_without_keys_no_mark_is_raised() {
-    with_minio("gate_with_roles");
+    with_programs(&["minio-server"], "roles.py", "gate_with_roles");
 }
 
 #[test]
 fn the_tools_find_the_role_of_a_job_and_say_why_it_gives_no_keys() {
-    with_minio("job_with_a_role");
+    with_programs(&["minio-server"], "roles.py", "job_with_a_role");
 }
 
 #[test]
@@ -74,12 +72,4 @@ fn with_file(words: &str, listener: &str, source: &str) -> ProgramOutput {
     let output = run(command.args(words.split(' ')).args(["-c", "gate.yaml"]));
     assert!(!folder.path().join("ran").exists());
     output
-}
-
-fn with_minio(scene: &str) {
-    let minio = Path::new(env!("CARGO_TARGET_TMPDIR")).join("minio-server/bin/minio");
-    match minio.exists() {
-        true => on_several_hosts("roles.py", scene),
-        false => skip("MinIO is missing. `.ci/setup` installs it with micromamba"),
-    }
 }

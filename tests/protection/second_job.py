@@ -81,16 +81,24 @@ def postgres_and_bucket():
     assert long.wait(PATIENCE) == 0
 
     # Neither gets into the other's data: not through its own listeners, and not through the other's.
-    kept = marks()
-    for steps, host, user, theirs, database in [(first, JOB1, "job", second, "billing"), (second, JOB2, "other", first, "own")]:
-        as_user(user)
-        folder = {"job": "other", "other": "job"}[user]
-        for ways in [steps, theirs]:
-            hold = steps.hold.split(" --via")[0] + ways.hold[ways.hold.index(" --via") :].replace("./job", "sh -ec")
-            for script in [f"{ADDRESS.replace('URL', 'DATABASE_URL')} psql -w postgres://{user}@$A/{database} -c \"TABLE t\"", f"{PUT} $AWS_ENDPOINT_URL_S3/reports/{folder}/a"]:
-                assert attempt(host, f"{hold} '{script}'").returncode != 0, (hold, script)
-        assert all(marks()[name] == mark for name, mark in kept.items() if ("_2" in name) == (user == "job"))
+    def succeeds(steps, ways, host, script):
+        # Under --strict, the port that the script doesn't use would fail each run.
+        lock = steps.hold.split(" --via")[0].replace(" --strict", "")
+        vias = ways.hold[ways.hold.index(" --via") :].replace("./job", f"sh -ec '{script}'")
+        return attempt(host, lock + vias).returncode == 0
+
+    def scripts(user, database, folder):
+        psql = f'URL=$DATABASE_URL; {ADDRESS} psql -w postgres://{user}@$A/{database} -c "SELECT 1"'
+        return [psql, f"{PUT} $AWS_ENDPOINT_URL_S3/reports/{folder}/a"]
+
+    jobs = [(first, JOB1, "job", "own"), (second, JOB2, "other", "billing")]
+    for (steps, host, user, database), (theirs, _, other, their_database) in [jobs, jobs[::-1]]:
         kept = marks()
+        as_user(user)
+        assert all(succeeds(steps, steps, host, script) for script in scripts(user, database, user))
+        for ways in [steps, theirs]:
+            assert not any(succeeds(steps, ways, host, script) for script in scripts(user, their_database, other))
+        assert all(marks()[name] == mark for name, mark in kept.items() if ("_2" in name) == (user == "job"))
 
     # More stores for the first job, at the addresses that it has.
     as_user("job")
