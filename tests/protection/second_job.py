@@ -73,6 +73,7 @@ def postgres_and_bucket():
     for place in ["", "reports", "reports/job/inner"]:
         refuses(words + f"http://{STORE.address}:9000/{place}", "fences it for the lock nightly")
     second = add(words + "postgres://other@store/billing http://store:9000/reports/other")
+    assert "can't see all grants" in second.text and "can't see all grants" not in first.text
     assert FILE.read_text().startswith("# Ours.\n") and FILE.read_text().endswith("# The end.\n")
     kept = marks()
     follow(second, JOB2)

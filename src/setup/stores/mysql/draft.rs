@@ -17,7 +17,7 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
     let mut facts = Vec::new();
     for account in &accounts {
         facts.push(Facts::of(draft, account, &neighbours).await?);
-        refuse_grants_for(draft, account, &neighbours.databases).await?;
+        refuse_grants_for(account, &neighbours.databases).await?;
     }
     let first = &accounts[0];
     let (name, listener) = match (&neighbours.own, &neighbours.resource) {
@@ -69,11 +69,7 @@ fn fence(draft: &Draft, resource: &str) -> Yaml {
 }
 
 /// No rule can keep a session out of another job's database.
-async fn refuse_grants_for(
-    draft: &mut Draft,
-    account: &Account<'_>,
-    other_jobs: &[String],
-) -> io::Result<()> {
+async fn refuse_grants_for(account: &Account<'_>, other_jobs: &[String]) -> io::Result<()> {
     if other_jobs.is_empty() {
         return Ok(());
     }
@@ -89,11 +85,6 @@ async fn refuse_grants_for(
             account.user
         )));
     }
-    draft.steps.note(format!(
-        "{}: init can't see the grants of roles, or of the other jobs' accounts. No job may have the right to write to \
-         another one's database, because its own lock would count there.",
-        account.server.address()
-    ));
     Ok(())
 }
 

@@ -19,7 +19,7 @@ pub(super) async fn needed_host(draft: &mut Draft, bucket: &Location<'_>) -> io:
     }
     draft.steps.note(format!(
         "{}: the job keeps its own signature, so the store gets the name of hold's local port in Host. init has tried that, \
-         and the same store has answered.",
+         and got the same answer as under the store's own name.",
         bucket.url.address()
     ));
     Ok(None)
@@ -87,7 +87,7 @@ pub(super) fn by_proxy(
     });
     draft.steps.note(format!(
         "{}: the store may need its own name in the job's signature, so hold's port is the job's HTTP proxy. Except at Amazon, \
-         the bucket must be in the path. Add its other hosts with plain HTTP to no_proxy. A tool that ignores http_proxy goes to the store \
+         the bucket must be in the path. If the job uses other hosts without TLS, add them to no_proxy. A tool that ignores http_proxy goes to the store \
          directly and without TLS, and only the lock-down of step 4 stops it.",
         url.address()
     ));

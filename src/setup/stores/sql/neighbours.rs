@@ -19,7 +19,7 @@ pub(in crate::setup::stores) struct Neighbours {
 
 impl Neighbours {
     /// It is an error if another lock has one of these accounts or databases.
-    pub async fn of(draft: &Draft, accounts: &[Account<'_>]) -> io::Result<Neighbours> {
+    pub async fn of(draft: &mut Draft, accounts: &[Account<'_>]) -> io::Result<Neighbours> {
         let server = &accounts[0].server;
         let addresses = Vec::from_iter(server.for_each_host().iter().map(|one| one.address()));
         let mut found = Neighbours::default();
@@ -42,6 +42,13 @@ impl Neighbours {
             if draft.has_alone(&listener) && accounts.iter().all(takes) {
                 found.own = Some(listener);
             }
+        }
+        if !found.databases.is_empty() {
+            draft.steps.note(format!(
+                "{}: init can't see all grants of the jobs' accounts. Give no job the right to write to another job's database: \
+                 the gate could let such a write pass under the wrong lock.",
+                server.address()
+            ));
         }
         Ok(found)
     }
