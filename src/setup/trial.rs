@@ -3,7 +3,7 @@
 
 use std::io;
 
-use super::draft::{Draft, Way};
+use super::draft::{Draft, TrialRead};
 use super::stores::{self, Answers};
 use crate::base::url::{Host, Parts};
 use crate::clients::{ClientError, in_time};
@@ -11,7 +11,7 @@ use crate::endpoint::Endpoint;
 use crate::hold::OwnPort;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unlike {
+pub(crate) enum Mismatch {
     #[error(
         "{store}: a direct read gets \"{direct}\", but the same read through the gate gets \"{through}\""
     )]
@@ -24,18 +24,18 @@ pub(crate) enum Unlike {
     Failed { store: String, cause: ClientError },
 }
 
-impl Way {
+impl TrialRead {
     /// In the trial, the listener has this port.
-    pub(crate) async fn compare(&self, draft: &Draft, port: u16) -> Result<(), Unlike> {
+    pub(crate) async fn compare(&self, draft: &Draft, port: u16) -> Result<(), Mismatch> {
         let store = self.store.shown().unwrap_or_default();
         match in_time(self.read(draft, port)).await {
             Ok(Answers { direct, through }) if direct.contains(&through) => Ok(()),
-            Ok(Answers { direct, through }) => Err(Unlike::Answer {
+            Ok(Answers { direct, through }) => Err(Mismatch::Answer {
                 store,
                 direct: direct.join("\" or \""),
                 through,
             }),
-            Err(cause) => Err(Unlike::Failed { store, cause }),
+            Err(cause) => Err(Mismatch::Failed { store, cause }),
         }
     }
 

@@ -61,14 +61,14 @@ async fn with_gate(draft: &Draft, text: &str, folder: &Path, log: &Path) -> Resu
         }
     };
     for way in &draft.ways {
-        if let Err(unlike) = way.compare(draft, trial.ports[&way.listener]).await {
+        if let Err(mismatch) = way.compare(draft, trial.ports[&way.listener]).await {
             let said = std::fs::read_to_string(log).unwrap_or_default();
             let last = said
                 .lines()
                 .last()
                 .map(|line| format!("\nThe gate's last warning: {line}"));
             return Err(Failed::now(format!(
-                "{unlike}. {CURE}{}",
+                "{mismatch}. {CURE}{}",
                 last.unwrap_or_default()
             )));
         }

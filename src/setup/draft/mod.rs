@@ -50,12 +50,12 @@ pub(crate) struct Draft {
     /// Each file with its secret.
     pub secrets: Vec<(String, String)>,
     /// What is to be tried before the file is written.
-    pub ways: Vec<Way>,
+    pub ways: Vec<TrialRead>,
     pub steps: Steps,
 }
 
-/// How a job is to reach one place of a store.
-pub(crate) struct Way {
+/// A read of one place, by the way that the job is to take.
+pub(crate) struct TrialRead {
     /// The name of its listener.
     pub listener: String,
     /// The URL of `--via`.

@@ -63,6 +63,19 @@ pub(super) async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
     )
 }
 
+/// The gate's address, and those of the servers that must still reach each other.
+pub(super) async fn with_peers(
+    gate: IpAddr,
+    servers: &[String],
+    sentinels: &[String],
+) -> io::Result<Vec<IpAddr>> {
+    let mut allowed = BTreeSet::from([gate]);
+    for peer in servers.iter().filter(|_| servers.len() > 1).chain(sentinels) {
+        allowed.extend(lookup_host(peer).await?.map(|address| address.ip()));
+    }
+    Ok(allowed.into_iter().collect())
+}
+
 /// A lock-down that leaves these servers open only to these addresses. `servers` has `HOST:PORT`, or several with commas.
 /// One call of `nft` changes all or nothing, and each port has a chain that a second run replaces.
 pub(super) fn firewall(servers: &str, allowed: &[IpAddr]) -> String {

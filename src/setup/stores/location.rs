@@ -14,7 +14,7 @@ use crate::endpoint::Endpoint;
 use crate::hold::{DEFAULT_HEADER, OwnPort};
 use crate::net::Stream;
 use crate::setup::draft::existing::{Listener, Rule};
-use crate::setup::draft::{Draft, Way, Yaml, yaml};
+use crate::setup::draft::{Draft, TrialRead, Yaml, yaml};
 
 pub(super) struct Location<'u> {
     pub url: &'u Endpoint,
@@ -72,7 +72,7 @@ fn overlap(draft: &Draft, listener: &Listener, rule: &Rule, url: &Endpoint, path
 }
 
 /// A read of a file that doesn't exist, and outside S3 a look at the folder.
-pub(super) async fn read_both_ways(way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+pub(super) async fn read_both_ways(way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
     let place = Location::of(&way.store).await?;
     let local = format!("127.0.0.1:{}", port.number);
     let requests = [("GET", MISSING_FILE), ("HEAD", "")];
@@ -157,8 +157,8 @@ impl<'u> Location<'u> {
     }
 
     /// For the trial. `host` is what the job has in `Host`, if that is not the local port.
-    pub(super) fn way(&self, listener: &str, via: &str, host: Option<String>) -> Way {
-        Way {
+    pub(super) fn way(&self, listener: &str, via: &str, host: Option<String>) -> TrialRead {
+        TrialRead {
             listener: listener.into(),
             via: via.into(),
             store: self.url.clone(),

@@ -18,7 +18,7 @@ use std::io;
 use async_trait::async_trait;
 
 pub(super) use self::redis::of_sentinels;
-use super::draft::{Draft, Way};
+use super::draft::{Draft, TrialRead};
 use super::outcome::Outcome;
 use super::place::{Gate, Place};
 use super::probe::{Probe, Verdict};
@@ -52,7 +52,7 @@ pub(super) trait Store {
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>;
 
     /// Makes the same read directly, and through the port. The answers should tell this store from others.
-    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError>;
+    async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError>;
 
     /// Tries a harmless write without a gate.
     async fn write_directly(&self, probe: &Probe<'_>) -> Result<Verdict, ClientError>;

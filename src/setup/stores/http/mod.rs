@@ -17,7 +17,7 @@ use crate::clients::http::{Head, Login};
 use crate::clients::{ClientError, Rejection, connect};
 use crate::endpoint::Endpoint;
 use crate::hold::{OwnPort, Token};
-use crate::setup::draft::{Draft, Way};
+use crate::setup::draft::{Draft, TrialRead};
 use crate::setup::outcome::Outcome;
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
@@ -39,7 +39,7 @@ impl Store for Http {
         draft::add(draft, &folders).await
     }
 
-    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+    async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
         location::read_both_ways(way, port).await
     }
 

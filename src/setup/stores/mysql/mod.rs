@@ -17,7 +17,7 @@ use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in};
 use crate::endpoint::{Endpoint, Login};
 use crate::hold::OwnPort;
 use crate::report::{Proof, Report};
-use crate::setup::draft::{Draft, Way};
+use crate::setup::draft::{Draft, TrialRead};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
 use crate::wire::report::{PROOF, QUESTION_ATTRIBUTE};
@@ -41,7 +41,7 @@ impl Store for Mysql {
         draft::add(draft, urls).await
     }
 
-    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+    async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
         const QUESTION: &str = "SELECT CONCAT(CURRENT_USER(), ' in ', DATABASE())";
         sql::read_both_ways(self, way, port, QUESTION).await
     }

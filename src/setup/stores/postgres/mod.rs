@@ -18,7 +18,7 @@ use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login};
 use crate::hold::OwnPort;
 use crate::report::Proof;
-use crate::setup::draft::{Draft, Way};
+use crate::setup::draft::{Draft, TrialRead};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
 
@@ -41,7 +41,7 @@ impl Store for Postgres {
         draft::add(draft, urls).await
     }
 
-    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+    async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
         const QUESTION: &str = "SELECT format('%s in %s, number %s', current_user, datname, oid) FROM pg_database WHERE datname = current_database()";
         sql::read_both_ways(self, way, port, QUESTION).await
     }

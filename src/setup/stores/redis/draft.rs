@@ -12,7 +12,7 @@ use crate::clients::connect;
 use crate::clients::redis::PASSWORD;
 use crate::endpoint::Endpoint;
 use crate::locks::random_id;
-use crate::setup::draft::{Draft, Way, Yaml, shell, yaml};
+use crate::setup::draft::{Draft, TrialRead, Yaml, shell, yaml};
 use crate::setup::stores::drafting::{
     check_store, grouped, source_for_store, takes_any_password, upstream_tls,
 };
@@ -70,7 +70,7 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
             ));
             continue;
         }
-        draft.ways.push(Way {
+        draft.ways.push(TrialRead {
             listener: own,
             via: draft.url_at(&listener, url, &user),
             store: server.direct,

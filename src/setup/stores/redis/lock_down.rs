@@ -7,7 +7,7 @@ use super::layout::Layout;
 use super::scheme;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::shell;
-use crate::setup::stores::drafting::firewall;
+use crate::setup::stores::drafting::{firewall, with_peers};
 
 /// The files with the two passwords of the job's user. They are the same until the lock-down.
 pub(super) struct Passwords {
@@ -15,15 +15,8 @@ pub(super) struct Passwords {
     pub of_gate: String,
 }
 
-/// Servers and Sentinels must still reach each other.
 pub(super) async fn by_network(layout: &Layout, gate: IpAddr) -> io::Result<String> {
-    let mut allowed = vec![gate];
-    let peers = layout.servers.iter().filter(|_| layout.servers.len() > 1);
-    for peer in peers.chain(layout.sentinels()) {
-        allowed.extend(tokio::net::lookup_host(peer).await?.map(|address| address.ip()));
-    }
-    allowed.sort_unstable();
-    allowed.dedup();
+    let allowed = with_peers(gate, &layout.servers, layout.sentinels()).await?;
     Ok(firewall(&layout.servers.join(", "), &allowed))
 }
 

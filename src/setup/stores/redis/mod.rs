@@ -22,7 +22,7 @@ use crate::endpoint::{Endpoint, Reading, UrlError};
 use crate::hold::OwnPort;
 use crate::locks::sentinel_service;
 use crate::report::{Proof, Report};
-use crate::setup::draft::{Draft, Way};
+use crate::setup::draft::{Draft, TrialRead};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
 use crate::wire::report::PROOF;
@@ -42,7 +42,7 @@ impl Store for Redis {
         draft::add(draft, urls).await
     }
 
-    async fn read_both_ways(&self, way: &Way, port: &OwnPort) -> Result<Answers, ClientError> {
+    async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
         let run_at = async |stream| {
             let info = Client::open(stream, &way.store)
                 .await

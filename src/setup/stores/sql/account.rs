@@ -10,7 +10,9 @@ use super::{Database, Way, login_of};
 use crate::clients::{ClientError, Rejection};
 use crate::endpoint::{Endpoint, UrlError};
 use crate::setup::draft::{self, Draft, LockStep, Yaml, yaml};
-use crate::setup::stores::drafting::{check_store, firewall, grouped, source_for_store, upstream_tls};
+use crate::setup::stores::drafting::{
+    check_store, firewall, grouped, source_for_store, upstream_tls, with_peers,
+};
 
 /// One account of the job at a server.
 pub(in crate::setup::stores) struct Account<'u> {
@@ -201,7 +203,7 @@ impl<'u> Account<'u> {
                 .as_ref()
                 .map(|entrance| if is_missing { entrance } else { database });
             draft.ways.extend(tried.map(|tried| {
-                draft::Way {
+                draft::TrialRead {
                     listener: name.into(),
                     via,
                     store: self
@@ -242,13 +244,7 @@ impl<'u> Account<'u> {
     /// Adds a lock-down that closes the whole server to other hosts.
     pub async fn lock_down_network(&self, draft: &mut Draft) -> io::Result<()> {
         let servers = Vec::from_iter(self.server.for_each_host().iter().map(Endpoint::address));
-        let mut allowed = vec![source_for_store(&self.server).await?];
-        // They replicate from each other.
-        for server in servers.iter().filter(|_| servers.len() > 1) {
-            allowed.extend(tokio::net::lookup_host(server).await?.map(|address| address.ip()));
-        }
-        allowed.sort_unstable();
-        allowed.dedup();
+        let allowed = with_peers(source_for_store(&self.server).await?, &servers, &[]).await?;
         let steps = firewall(&servers.join(", "), &allowed) + draft.warning_of_one_host();
         draft.steps.lock_down.push(steps);
         draft.steps.closes_server = true;

@@ -94,7 +94,7 @@ pub(super) async fn proof(database: &dyn Database, gate: &Gate) -> Result<Option
 /// `question` gives one value that tells accounts and databases apart. Of several servers, the gate chooses one.
 pub(super) async fn read_both_ways(
     database: &dyn Database,
-    way: &draft::Way,
+    way: &draft::TrialRead,
     port: &OwnPort,
     question: &str,
 ) -> Result<Answers, ClientError> {

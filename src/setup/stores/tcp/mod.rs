@@ -9,7 +9,7 @@ use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
 use crate::hold::{OwnPort, Token};
 use crate::report::Refusal;
-use crate::setup::draft::{Draft, Way};
+use crate::setup::draft::{Draft, TrialRead};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
 use crate::wire::destination::Answer;
@@ -31,7 +31,7 @@ impl Store for Tcp {
         Err(lacks("place to inspect").into())
     }
 
-    async fn read_both_ways(&self, _: &Way, _: &OwnPort) -> Result<Answers, ClientError> {
+    async fn read_both_ways(&self, _: &TrialRead, _: &OwnPort) -> Result<Answers, ClientError> {
         Err(lacks("data to read"))
     }
 
