@@ -5,3 +5,11 @@ mod crew;
 mod fence;
 mod forgetting;
 mod ownership;
+/// The source itself, because the model needs what is not public.
+#[path = "../../src/decide/crew/mod.rs"]
+#[allow(dead_code, unreachable_pub, reason = "the gate's shell uses more of it")]
+mod protocol;
+mod sightings;
+
+// For the paths in `protocol`.
+use fencegate::{base, decide};

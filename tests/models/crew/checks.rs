@@ -16,6 +16,8 @@ pub enum Rule {
     Hold,
     /// A reset happens at most once, and it has happened when the operator gets the answer.
     ResetOnce,
+    /// A gate that only refuses requests for a resource never uses it, so nobody waits for it after its crash.
+    NoUseToRefuse,
     /// No assertion of the gate's code fails.
     Assertions,
     /// From each state, all that waits can finish. That needs no new request, and no gate has to become idle.
@@ -26,12 +28,13 @@ pub enum Rule {
 
 impl Rule {
     /// The rules that one step can break.
-    pub const OF_STEPS: [Rule; 6] = [
+    pub const OF_STEPS: [Rule; 7] = [
         Rule::Promise,
         Rule::AdmitsTheMark,
         Rule::MarksRise,
         Rule::Hold,
         Rule::ResetOnce,
+        Rule::NoUseToRefuse,
         Rule::Assertions,
     ];
 

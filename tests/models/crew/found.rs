@@ -1,7 +1,7 @@
 //! Cases that no rule of the search covers.
 
+use crate::protocol::{Act, Around, Own, Plan, Seat, View, Want};
 use fencegate::base::Token;
-use fencegate::decide::crew::{Act, Around, Own, Plan, Seat, View, Want};
 use fencegate::decide::owner::Revision;
 
 use super::world::{id, level};

@@ -1,13 +1,13 @@
 //! The keeper of one gate. It calls the real fences as `src/marks/keeper` does, in functions of the same names.
 
+use crate::protocol::{Own, Purpose, Standing, Want};
 use fencegate::base::{Moment, Token};
-use fencegate::decide::crew::{Offer, Own, Standing, Want};
 use fencegate::decide::fence::{self, Arrival, Claim, Comparison, Effects, Party, Step};
 
 use super::checks::Rule;
 use super::lost::Case;
 use super::mutants::Mutant;
-use super::world::{Command, Fence, Flight, Phase, Rank, Session, State, World, level};
+use super::world::{Command, Fence, Flight, Phase, Rank, Session, State, World, level, refuses};
 
 /// The time of each call, except for those that end a wait. So equal states stay equal.
 const NOW: Moment = Moment(0);
@@ -19,10 +19,10 @@ impl State {
     }
 
     /// Starts a join, if the fence is away and none is under way.
-    fn join(&mut self, gate: usize, resource: usize, offer: Option<Offer>) {
+    fn join(&mut self, gate: usize, resource: usize, purpose: Purpose) {
         let fence = self.fence(gate, resource);
         if fence.is_away() && !std::mem::replace(&mut fence.is_joining, true) {
-            self.gates[gate].commands.push((resource, Command::Join(offer)));
+            self.gates[gate].commands.push((resource, Command::Join(purpose)));
         }
     }
 }
@@ -40,7 +40,7 @@ impl World {
         {
             let may_offer = request.may_offer && request.claimed().count() == 1;
             for (resource, claim) in request.claimed() {
-                state.join(gate, resource, offer(claim).filter(|_| may_offer));
+                state.join(gate, resource, self.purpose(claim, may_offer));
             }
             return;
         }
@@ -177,7 +177,7 @@ impl World {
         let reset = self.resets[at];
         let fence = state.fence(reset.gate, reset.resource);
         if fence.is_away() {
-            state.join(reset.gate, reset.resource, None);
+            state.join(reset.gate, reset.resource, Purpose::ANY);
         } else if !fence.core.is_resetting() {
             fence.order = Some(at);
             let effects = fence.core.reset(&fence.door, Token(reset.token), NOW, NOW);
@@ -205,7 +205,32 @@ impl World {
         })
     }
 
-    pub fn joined(&self, state: &mut State, gate: usize, resource: usize, standing: Option<Standing>) {
+    fn purpose(&self, claim: Claim, may_offer: bool) -> Purpose {
+        let offer = match claim {
+            Claim::Token(token) if may_offer => Some(level(token)),
+            Claim::Token(_) | Claim::Without { .. } => None,
+        };
+        match self.breaks(Mutant::JoinsForAnyRequest) {
+            true => Purpose {
+                offer,
+                ..Purpose::ANY
+            },
+            false => Purpose {
+                claim,
+                offer,
+                ..Purpose::ANY
+            },
+        }
+    }
+
+    pub fn joined(
+        &self,
+        state: &mut State,
+        gate: usize,
+        resource: usize,
+        standing: Option<Standing>,
+        has_wanted: bool,
+    ) {
         let fence = state.fence(gate, resource);
         fence.is_joining = false;
         let Some(standing) = standing else {
@@ -218,18 +243,30 @@ impl World {
         };
         let mark = standing.mark.map(|mark| mark.token);
         fence.core.learn(&fence.door, mark, standing.is_joined);
-        if let Some(want) = standing.want {
-            self.follow(state, gate, resource, want);
+        match standing.want {
+            Some(_) if has_wanted && self.breaks(Mutant::DropsItsOwnWant) => {}
+            Some(want) => self.follow(state, gate, resource, want, has_wanted),
+            None if standing.is_joined || self.breaks(Mutant::RefusesOnlyWithAUse) => {}
+            None => self.refuse_by_reading(state, gate, resource, mark.or(state.gates[gate].floor)),
+        }
+    }
+
+    fn refuse_by_reading(&self, state: &mut State, gate: usize, resource: usize, highest: Option<Token>) {
+        for at in self.requests_at(gate, resource) {
+            let is_refused = self.requests[at].claims[resource].is_some_and(|claim| refuses(highest, claim));
+            if is_refused && state.flights[at].phase == Phase::Waiting {
+                state.flights[at] = Flight::ENDED;
+            }
         }
     }
 
     pub fn wanted(&self, state: &mut State, gate: usize, resource: usize, want: Want) {
         if !state.fence(gate, resource).is_away() {
-            self.follow(state, gate, resource, want);
+            self.follow(state, gate, resource, want, false);
         }
     }
 
-    fn follow(&self, state: &mut State, gate: usize, resource: usize, want: Want) {
+    fn follow(&self, state: &mut State, gate: usize, resource: usize, want: Want, is_own: bool) {
         let fence = state.fence(gate, resource);
         let effects = match want {
             Want::Raise(level) if fence.core.compare(Claim::Token(level.token)) == Comparison::Raise => {
@@ -240,7 +277,7 @@ impl World {
             }
             Want::Raise(_) | Want::Reset(..) => return,
         };
-        fence.is_raised_here = false;
+        fence.is_raised_here = is_own;
         self.carry_out(state, gate, resource, effects);
     }
 
@@ -295,19 +332,7 @@ impl Flight {
     };
 }
 
-fn offer(claim: Claim) -> Option<Offer> {
-    let Claim::Token(token) = claim else { return None };
-    Some(Offer {
-        level: level(token),
-        max_step: None,
-    })
-}
-
 /// Whether the floor refuses a claim.
 fn is_below(party: &Party<'_>, floor: Option<Token>) -> bool {
-    let floor = floor.filter(|_| party.core.highest().is_none());
-    floor.is_some_and(|floor| match party.claim {
-        Claim::Token(token) => token < floor,
-        Claim::Without { until_fenced } => until_fenced,
-    })
+    refuses(floor.filter(|_| party.core.highest().is_none()), party.claim)
 }

@@ -1,6 +1,6 @@
 //! Model checks of `store.active: all`: up to three gates share two resources.
 //!
-//! The model has no copy of the protocol. `shell.rs` drives the real [`fencegate::decide::crew::Seat`], `keeper.rs` calls the
+//! The model has no copy of the protocol. `shell.rs` drives the real `Seat` of `src/decide/crew`, `keeper.rs` calls the
 //! real [`fencegate::decide::fence`], and `store.rs` carries out the seats' acts. Gates crash, are paused, or are retired
 //! although they run. Answers of the backend and of the store get lost, and transactions and news come late.
 //! `checks.rs` has the rules. Each mistake in `mutants.rs` must break one of them.
@@ -30,7 +30,7 @@ use std::time::Instant;
 use checks::Rule;
 use mutants::Mutant;
 use search::{Coverage, Random, Violation};
-use world::World;
+use world::{Request, World};
 
 fn is_long_run() -> bool {
     std::env::var_os("FENCEGATE_LONG").is_some_and(|value| value == "1")
@@ -49,8 +49,10 @@ fn explore(worlds: Vec<(&str, World)>) {
                 println!("{name}: {states} states, {steps} steps, {:.1?}", start.elapsed());
                 // Gates that refuse everything would keep all other rules.
                 let count = admitted.count_ones() as usize;
+                let is_stale =
+                    |request: &&Request| request.claimed().any(|(at, claim)| world.is_stale(at, claim));
                 assert_eq!(
-                    count,
+                    count + world.requests.iter().filter(is_stale).count(),
                     world.requests.len(),
                     "{name}: a request never gets through"
                 );
@@ -138,8 +140,11 @@ fn a_transaction_that_tests_too_little_is_found() {
             (Mutant::NoTestOfOthers, Rule::Promise),
             (Mutant::NoTestOfTheMark, Rule::MarksRise),
             (Mutant::NoTestOfAnOffer, Rule::MarksRise),
-            (Mutant::NoTestOfTheWant, Rule::MarksRise),
         ],
+    );
+    must_find(
+        &worlds::without_offers(worlds::three_holders()),
+        &[(Mutant::NoTestOfTheWant, Rule::MarksRise)],
     );
     must_find(
         &worlds::lift(),
@@ -183,6 +188,21 @@ fn a_wait_that_is_too_short_is_found() {
         ],
     );
     must_find(&worlds::held(), &[(Mutant::IgnoresTheHold, Rule::Hold)]);
+}
+
+#[test]
+fn a_use_for_a_refusal_and_a_join_without_an_end_are_found() {
+    must_find(
+        &worlds::refusals(false),
+        &[
+            (Mutant::JoinsForAnyRequest, Rule::NoUseToRefuse),
+            (Mutant::RefusesOnlyWithAUse, Rule::Finishes),
+        ],
+    );
+    must_find(
+        &worlds::impatient_holder(),
+        &[(Mutant::DropsItsOwnWant, Rule::NothingIsLeft)],
+    );
 }
 
 #[test]
@@ -238,8 +258,11 @@ fn a_forgotten_mark_that_lets_a_lower_token_in_is_found() {
             (Mutant::NoTestOfTheFloors, Rule::MarksRise),
             (Mutant::ForgetsWithoutFloor, Rule::MarksRise),
             (Mutant::ForgetsInUse, Rule::AdmitsTheMark),
-            (Mutant::IgnoresTheFloor, Rule::Finishes),
         ],
+    );
+    must_find(
+        &worlds::forgetting_in_use(),
+        &[(Mutant::IgnoresTheFloor, Rule::Finishes)],
     );
     let marked = World {
         marks: vec![Some(1)],

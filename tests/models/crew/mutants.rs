@@ -66,6 +66,12 @@ pub enum Mutant {
     OpensWithoutAUse,
     /// A gate leaves an idle resource during a doubt.
     LeavesInDoubt,
+    /// A gate joins whatever the request's token is, as in 0.7.0.
+    JoinsForAnyRequest,
+    /// A join that has left no use refuses nobody.
+    RefusesOnlyWithAUse,
+    /// The fence doesn't follow the want that its join has written.
+    DropsItsOwnWant,
     /// A request isn't compared with the floor.
     IgnoresTheFloor,
 

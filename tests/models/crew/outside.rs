@@ -1,7 +1,7 @@
 //! What gates do without a seat and outside their turn, as in `src/marks/ledger/etcd/all/outside.rs` and `retiring.rs`.
 
+use crate::protocol::{Act, Test, Want};
 use fencegate::base::Token;
-use fencegate::decide::crew::{Act, Test, Want};
 
 use super::mutants::Mutant;
 use super::world::{NOBODY, Part, State, Transaction, World, id, level};

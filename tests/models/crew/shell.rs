@@ -1,7 +1,7 @@
 //! The shell around the seats of one gate, as in `src/marks/ledger/etcd/all`: it takes the keeper's commands, sends the
 //! plans to the store, and passes on the answers and the news of wants.
 
-use fencegate::decide::crew::{Act, Around, GateId, Plan, Seat, Standing, View, Want};
+use crate::protocol::{Act, Around, GateId, Plan, Seat, Standing, View, Want};
 use fencegate::decide::owner::Revision;
 
 use super::mutants::Mutant;
@@ -20,8 +20,8 @@ impl World {
         for (resource, command) in gate.commands.drain(..) {
             let place = &mut gate.places[resource];
             match command {
-                Command::Join(offer) => {
-                    place.seat.join(offer);
+                Command::Join(purpose) => {
+                    place.seat.join_for(purpose);
                     place.callback = Some(Callback::Joined);
                 }
                 Command::Leave => place.seat.leave(),
@@ -97,6 +97,7 @@ impl World {
     pub fn transact(&self, state: &mut State, gate: usize, resources: u8) {
         let transaction = self.transaction(state, gate, resources);
         let only_reads = transaction.is_read_only() && !state.gates[gate].is_unsure;
+        let had_want: Vec<bool> = state.store.resources.iter().map(|it| it.want.is_some()).collect();
         if only_reads || self.take_turn(state, gate) {
             self.execute(state, gate, &transaction);
         } else if !self.breaks(Mutant::SeesAfterARefusal) {
@@ -106,7 +107,9 @@ impl World {
         let view = |part: &Part| (part.resource, self.view_after(state, gate, part));
         let views = transaction.parts.iter().map(view).collect();
         let floor = state.store.floor;
-        state.gates[gate].answer = Some(Answer { views, floor });
+        let is_wanted = |at: &usize| !had_want[*at] && state.store.resources[*at].want.is_some();
+        let wanted = (0..had_want.len()).filter(is_wanted).map(|at| 1 << at).sum();
+        state.gates[gate].answer = Some(Answer { views, wanted, floor });
         if !self.has_slow_answers {
             self.receive(state, gate);
         }
@@ -150,7 +153,8 @@ impl World {
                 state.gates[gate].places[resource].seat = seat;
             }
             if standing.is_some() {
-                self.tell(state, gate, resource, standing);
+                let has_wanted = answer.wanted & 1 << resource != 0;
+                self.tell(state, gate, resource, standing, has_wanted);
             }
             if let Some((want, _)) = want {
                 self.wanted(state, gate, resource, want);
@@ -166,7 +170,7 @@ impl World {
             if !self.breaks(Mutant::NoFail) {
                 state.gates[gate].places[part.resource].seat.fail();
             }
-            self.tell(state, gate, part.resource, None);
+            self.tell(state, gate, part.resource, None, false);
         }
         let own = &mut state.gates[gate];
         if own.is_unsure || !transaction.is_read_only() {
@@ -176,9 +180,16 @@ impl World {
     }
 
     /// Calls the keeper back. No standing is an error.
-    fn tell(&self, state: &mut State, gate: usize, resource: usize, standing: Option<Standing>) {
+    fn tell(
+        &self,
+        state: &mut State,
+        gate: usize,
+        resource: usize,
+        standing: Option<Standing>,
+        has_wanted: bool,
+    ) {
         match state.gates[gate].places[resource].callback.take() {
-            Some(Callback::Joined) => self.joined(state, gate, resource, standing),
+            Some(Callback::Joined) => self.joined(state, gate, resource, standing, has_wanted),
             Some(Callback::Durable) => self.durable(state, gate, resource, standing),
             None => {}
         }

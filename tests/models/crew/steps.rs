@@ -11,6 +11,7 @@ use super::mutants::Mutant;
 use super::world::{
     Command, Flight, Gate, NOBODY, Order, Phase, Place, Rank, Resource, Session, State, Store, World, level,
 };
+use crate::protocol::Purpose;
 
 /// One step. A lone number is the index of a request, a reset or a gate. A gate comes before its resource.
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +101,9 @@ impl World {
             admitted: 0,
         };
         for &(gate, resource) in &self.users {
-            state.gates[gate].commands.push((resource, Command::Join(None)));
+            state.gates[gate]
+                .commands
+                .push((resource, Command::Join(Purpose::ANY)));
             self.take_commands(&mut state, gate);
             self.transact(&mut state, gate, 1 << resource);
             if self.has_slow_answers {

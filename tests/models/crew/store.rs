@@ -1,6 +1,6 @@
 //! The store: it carries out the acts of a transaction, and keeps a gate's transactions in their order.
 
-use fencegate::decide::crew::{Act, Level, Test, View};
+use crate::protocol::{Act, Level, Test, View};
 use fencegate::decide::owner::Revision;
 
 use super::checks::Rule;
@@ -88,13 +88,14 @@ impl World {
 
     fn holds(&self, test: Test, resource: &Resource, gate: usize, knows: Knows) -> bool {
         let Resource { mark, want, .. } = resource;
+        let is_comparable = |revision| !self.has_old_marks || revision > Revision(1);
         let (holds, mutant) = match test {
             Test::MarkIs(revision) => (
                 mark.map_or(Revision(0), |mark| mark.1) == revision,
                 Mutant::NoTestOfTheMark,
             ),
             Test::MarkBetween(_, least, above) => (
-                mark.is_some_and(|mark| (least..above).contains(&mark.0.token)),
+                mark.is_some_and(|mark| is_comparable(mark.1) && (least..above).contains(&mark.0.token)),
                 Mutant::NoTestOfAnOffer,
             ),
             Test::WantIs(revision) => (
@@ -111,6 +112,10 @@ impl World {
     }
 
     fn write(&self, state: &mut State, gate: usize, resource: usize, act: &Act) {
+        state.require(
+            Rule::NoUseToRefuse,
+            *act != Act::Use || self.may_use(gate, resource),
+        );
         let resource = &mut state.store.resources[resource];
         let before = resource.want;
         match act {

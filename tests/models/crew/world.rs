@@ -5,8 +5,8 @@
 
 use std::hash::{Hash, Hasher};
 
+use crate::protocol::{Act, GateId, Level, Own, Purpose, Seat, View, Want};
 use fencegate::base::{Token, TokenFormat};
-use fencegate::decide::crew::{Act, GateId, Level, Offer, Own, Seat, View, Want};
 use fencegate::decide::fence::{Claim, Core, Door};
 use fencegate::decide::owner::Revision;
 
@@ -36,6 +36,8 @@ pub struct World {
     pub has_slow_announcements: bool,
     /// Gates leave and tidy up at any time, and not only while nothing waits.
     pub has_early_cleanup: bool,
+    /// The first marks are from the other mode, so the store can't compare a token with them.
+    pub has_old_marks: bool,
     /// A seat that waits reads the store again only when its want has gone.
     pub never_polls: bool,
     pub mutant: Option<Mutant>,
@@ -44,6 +46,20 @@ pub struct World {
 impl World {
     pub fn breaks(&self, mutant: Mutant) -> bool {
         self.mutant == Some(mutant)
+    }
+
+    /// Whether the first mark refuses this claim, and no reset can change that.
+    pub fn is_stale(&self, resource: usize, claim: Claim) -> bool {
+        self.resets.is_empty() && refuses(self.marks[resource].map(Token), claim)
+    }
+
+    /// Whether a gate has more to do with a resource than to refuse.
+    pub fn may_use(&self, gate: usize, resource: usize) -> bool {
+        let of_gate = self.requests.iter().filter(|request| request.gate == gate);
+        let mut claims = of_gate.filter_map(|request| request.claims[resource]);
+        claims.any(|claim| !self.is_stale(resource, claim))
+            || self.users.contains(&(gate, resource))
+            || !self.resets.is_empty()
     }
 }
 
@@ -243,7 +259,7 @@ impl Hash for Fence {
 /// A call of the keeper to the shell.
 #[derive(Clone, Copy, Hash, Debug)]
 pub enum Command {
-    Join(Option<Offer>),
+    Join(Purpose),
     Leave,
     Announce(Level),
     /// With the index of the reset, if it is one.
@@ -272,6 +288,8 @@ pub struct Part {
 pub struct Answer {
     /// Each with its resource.
     pub views: Vec<(usize, View)>,
+    /// The resources whose want the transaction has written, as bits.
+    pub wanted: u8,
     pub floor: Option<Token>,
 }
 
@@ -304,6 +322,13 @@ pub struct Order {
 
 /// In the place of a gate, for a transaction that counts all users as others.
 pub const NOBODY: usize = usize::MAX;
+
+pub fn refuses(highest: Option<Token>, claim: Claim) -> bool {
+    highest.is_some_and(|highest| match claim {
+        Claim::Token(token) => token < highest,
+        Claim::Without { until_fenced } => until_fenced,
+    })
+}
 
 pub fn level(token: Token) -> Level {
     Level {

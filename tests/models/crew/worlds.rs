@@ -71,6 +71,22 @@ pub fn three_holders() -> World {
     }
 }
 
+/// The same world, where no join raises a mark or writes a want, as with `confirm`.
+pub fn without_offers(mut world: World) -> World {
+    for request in &mut world.requests {
+        request.may_offer = false;
+    }
+    world
+}
+
+/// A new holder gives up while its join is under way.
+pub fn impatient_holder() -> World {
+    World {
+        has_slow_answers: true,
+        ..pair(vec![write(0, 1), read(1, 2)], faults(|most| most.give_ups = 1))
+    }
+}
+
 /// Two gates leave a resource while a new holder comes to the third. No timer helps that holder.
 pub fn early_leaves() -> World {
     World {
@@ -123,6 +139,17 @@ pub fn proof() -> World {
     World {
         needs_proof: true,
         ..pair(vec![write(0, 1), write(1, 2)], faults)
+    }
+}
+
+/// One gate gets only what it must refuse, while the mark is raised at the other, and forgotten.
+pub fn refusals(has_old_marks: bool) -> World {
+    let requests = vec![write(1, 0), write_without_token(1, true), write(0, 1), read(0, 2)];
+    World {
+        users: Vec::new(),
+        has_old_marks,
+        has_early_cleanup: true,
+        ..pair(requests, faults(|most| most.forgettings = 1))
     }
 }
 
@@ -183,6 +210,13 @@ pub fn forgetting() -> World {
     }
 }
 
+/// The same, but a write without a token makes the lower token's gate join.
+pub fn forgetting_in_use() -> World {
+    let mut world = forgetting();
+    world.requests.push(write_without_token(0, false));
+    world
+}
+
 /// The gates follow a run that has recorded no uses. Announcements come late.
 pub fn held() -> World {
     World {
@@ -220,11 +254,15 @@ pub fn three_gates_and_two_resources() -> World {
 pub fn small() -> Vec<(&'static str, World)> {
     vec![
         ("three holders", three_holders()),
+        ("three holders without offers", without_offers(three_holders())),
+        ("impatient holder", impatient_holder()),
         ("early leaves", early_leaves()),
         ("first token", first_token()),
         ("late transactions", late_transactions()),
         ("crash", retirement(false)),
         ("wrong retirement", retirement(true)),
+        ("refusals", refusals(false)),
+        ("refusals by old marks", refusals(true)),
         ("orphan", orphan()),
         ("proof", proof()),
         ("long statement", long_statement()),
@@ -232,6 +270,8 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("two resets", two_resets()),
         ("two resources", two_resources()),
         ("forgetting", forgetting()),
+        ("forgetting without offers", without_offers(forgetting())),
+        ("forgetting in use", forgetting_in_use()),
         ("held", held()),
         ("lift", lift()),
         ("three gates and two resources", three_gates_and_two_resources()),
@@ -345,6 +385,7 @@ pub fn random(random: &mut Random) -> World {
         has_slow_answers: below(3) > 0,
         has_slow_announcements: below(3) == 0,
         has_early_cleanup: below(3) > 0,
+        has_old_marks: below(4) == 0,
         never_polls: false,
         mutant: None,
     }
