@@ -1,5 +1,6 @@
 //! Paths and functions that only programs written against a release use. Our own code, tests and benches don't.
 
+mod seats;
 mod verdicts;
 
 pub use crate::decide::{crew, fence, owner, proof, rules};

@@ -24,6 +24,13 @@ impl Database {
         Database::new(Protocol::Postgres, *POSTGRES)
     }
 
+    /// At a server that no other test uses.
+    pub fn own_postgres() -> (Service, Database) {
+        let server = start_postgres();
+        let db = Database::new(Protocol::Postgres, server.port);
+        (server, db)
+    }
+
     /// At MariaDB, or with `FENCEGATE_MYSQL=oracle` at Oracle's MySQL.
     pub fn mysql() -> Database {
         match std::env::var("FENCEGATE_MYSQL").as_deref() {
@@ -274,12 +281,14 @@ pub static PKI: LazyLock<Pki> = LazyLock::new(|| {
     remove_at_exit(&pki.path(""));
     pki.issue("gate", &["localhost", "127.0.0.1"]);
     std::fs::write(pki.path("password"), PASSWORD).unwrap();
+    std::fs::write(pki.path("pg_hba.conf"), "host all all all md5\n").unwrap();
     pki
 });
 
+static POSTGRES: LazyLock<u16> = LazyLock::new(|| start_postgres().keep());
+
 /// The user `me` logs in with SCRAM. The others use MD5, which takes less time.
-static POSTGRES: LazyLock<u16> = LazyLock::new(|| {
-    std::fs::write(PKI.path("pg_hba.conf"), "host all all all md5\n").unwrap();
+fn start_postgres() -> Service {
     let options = &[
         "--fsync=off",
         "--autovacuum=off",
@@ -293,14 +302,14 @@ static POSTGRES: LazyLock<u16> = LazyLock::new(|| {
         "--ssl_cert_file=server.pem",
     ];
     let files = ["server.pem", "server.key", "pg_hba.conf"].map(|name| PKI.path(name));
-    let port = Service::postgres_with(options, &files).keep();
+    let server = Service::postgres_with(options, &files);
     let users =
         ["job", "other", "boss"].map(|user| format!("CREATE USER {user} SUPERUSER PASSWORD '{PASSWORD}';"));
-    let url = format!("postgres://postgres:{PASSWORD}@127.0.0.1:{port}/app");
+    let url = format!("postgres://postgres:{PASSWORD}@127.0.0.1:{}/app", server.port);
     let sql = users.concat() + "ALTER USER me SUPERUSER";
     output(Command::new(postgres_program("psql")).args(["-X", "-c", &sql, &url])).unwrap();
-    port
-});
+    server
+}
 
 /// Only the user `boss` may stop the statements of other users.
 static MARIADB: LazyLock<u16> = LazyLock::new(|| {

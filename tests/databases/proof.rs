@@ -3,6 +3,7 @@
 
 mod after_kill;
 mod remote_work;
+mod sightings;
 
 use std::process::Command;
 

@@ -9,13 +9,13 @@ use crate::harness::gate::{
 };
 use crate::http::standby::{port_of, role, wait_active};
 
-const PREFIX: &str = "/fencegate/test/";
+pub(super) const PREFIX: &str = "/fencegate/test/";
 
 /// With so long a lease, a busy machine ends no membership.
-const CALM: u64 = 20;
+pub(super) const CALM: u64 = 20;
 const BRIEF: u64 = 5;
 
-fn setup(endpoints: &[String], active: &str, owner_ttl: u64) -> Setup {
+pub(super) fn setup(endpoints: &[String], active: &str, owner_ttl: u64) -> Setup {
     Setup {
         store: format!(
             "{{ kind: etcd, endpoints: {endpoints:?}, prefix: {PREFIX}, active: {active}, owner_ttl: {owner_ttl}s }}"
@@ -25,20 +25,20 @@ fn setup(endpoints: &[String], active: &str, owner_ttl: u64) -> Setup {
     .settle_after("1s")
 }
 
-fn start(setup: Setup, stub: &Stub) -> Gate {
+pub(super) fn start(setup: Setup, stub: &Stub) -> Gate {
     let gate = setup.start(stub.port);
     wait_active(&gate);
     gate
 }
 
-fn crew<const N: usize>(change: impl Fn(Setup) -> Setup) -> (Etcd, Stub, [Gate; N]) {
+pub(super) fn crew<const N: usize>(change: impl Fn(Setup) -> Setup) -> (Etcd, Stub, [Gate; N]) {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let gates = [(); N].map(|()| start(change(setup(&etcd.endpoints(), "all", CALM)), &stub));
     (etcd, stub, gates)
 }
 
 /// Sends a write again after a 503, as a client does.
-fn insist(gate: &Gate, target: &str, token: u64) -> Reply {
+pub(super) fn insist(gate: &Gate, target: &str, token: u64) -> Reply {
     let mut reply = None;
     wait_until("an answer other than 503", || {
         reply.insert(gate.send(put(target, token))).status != 503
@@ -46,11 +46,11 @@ fn insist(gate: &Gate, target: &str, token: u64) -> Reply {
     reply.unwrap()
 }
 
-fn count(etcd: &Etcd, folder: &str) -> i64 {
+pub(super) fn count(etcd: &Etcd, folder: &str) -> i64 {
     etcd.control().count(&format!("{PREFIX}{folder}"))
 }
 
-fn admin(gate: &Gate, method: &str, path: &str, body: &str) -> Reply {
+pub(super) fn admin(gate: &Gate, method: &str, path: &str, body: &str) -> Reply {
     let head =
         format!("{method} /api/v1/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json");
     Conn::open(gate.admin)

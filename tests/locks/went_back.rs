@@ -1,16 +1,18 @@
 //! A lock service whose tokens went back: the gate says so, and one reset lets the present holders in.
 
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use serde_json::Value;
 
 use crate::harness::backends::{self, run};
-use crate::harness::etcd::Etcd;
+use crate::harness::etcd::{Etcd, far_away};
 use crate::harness::gate::{
     Conn, Gate, RULE, Reply, Setup, Stub, ask, fences, program, rule_with, start_with, wait_until,
 };
 use crate::harness::locks::{Consul, Database, Kind, PASSWORD, Service};
 use crate::harness::redis::{Server, written};
+use crate::http::standby::port_of;
 use crate::locks::services::{Holder, Lock};
 
 const SAID: &str = "tokens went back";
@@ -133,6 +135,34 @@ fn assert_restore_is_cured(keys: &str, active: Option<&str>, starts_later: bool)
         write(gate, "idle", idle).is_ok();
         write(gate, "docs", next).is_ok();
         assert!(!is_explained(gate, "docs", present) && !is_explained(gate, "other", 899));
+    }
+}
+
+#[test]
+fn many_resets_share_their_round_trips_to_etcd() {
+    const MARKS: i64 = 300;
+    for active in ["one", "all"] {
+        let (etcd, stub) = (Etcd::one(), Stub::start());
+        let far = far_away(port_of(&etcd.endpoint(0)), Duration::from_millis(20));
+        let mut setup = setup(&etcd.endpoint(0).replace("http", "etcd"), "watch: false");
+        setup.store = format!("{{ kind: etcd, endpoints: ['http://127.0.0.1:{far}'], active: {active} }}");
+        let gate = setup.start(stub.port);
+        std::thread::scope(|scope| {
+            for first in 0..30 {
+                let (gate, folders) = (&gate, (first..MARKS).step_by(30));
+                scope.spawn(move || {
+                    folders.for_each(|n| _ = write(gate, &format!("docs{n}"), 90_000).is_ok())
+                });
+            }
+        });
+        let before = etcd.control().revision();
+        let (code, said) = reset(&gate, &["jobs", "--yes"]);
+        assert!(code == 0 && said.contains("lowered 300 marks"), "{said}");
+        let transactions = etcd.control().revision() - before;
+        assert!(transactions < MARKS / 3, "{active}: {transactions}");
+        let trail = get(&gate, "audit?limit=1000").to_string();
+        assert_eq!(trail.matches("lock service jobs: restored").count() as i64, MARKS);
+        write(&gate, "docs299", 50_000).is_ok();
     }
 }
 

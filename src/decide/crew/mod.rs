@@ -11,11 +11,13 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod act;
+mod purpose;
 mod seat;
 
 use std::fmt;
 
 pub use self::act::{Act, Test};
+pub(crate) use self::purpose::Purpose;
 pub use self::seat::{Around, Offer, Own, Plan, Seat, Standing};
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Revision;

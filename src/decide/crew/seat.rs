@@ -3,7 +3,7 @@
 //! A plan rests on the latest [`View`], which may be old. So each write is guarded by tests of all that it rests
 //! on, and each answer brings a new view.
 
-use super::{Act, GateId, Level, Test, View, Want};
+use super::{Act, GateId, Level, Purpose, Test, View, Want};
 use crate::base::Token;
 use crate::decide::owner::Revision;
 
@@ -67,7 +67,10 @@ enum Goal {
     /// The gate neither uses the resource nor needs it.
     #[default]
     Away,
-    Join(Option<Offer>),
+    /// The store doesn't record a use for a request that it can see to be refused.
+    Join(Purpose),
+    /// The store couldn't tell, and the view doesn't refuse the request.
+    Insist(Purpose),
     /// The gate uses the resource, and may have writes under way.
     Here,
     /// The gate has drained, and waits until no change is wanted any more.
@@ -89,10 +92,10 @@ pub struct Seat {
 }
 
 impl Seat {
-    /// Asks to join. The fence must be away.
-    pub fn join(&mut self, offer: Option<Offer>) {
+    /// Asks to join, unless the request is refused. The fence must be away.
+    pub(crate) fn join_for(&mut self, purpose: Purpose) {
         (self.own, self.is_wanted) = (None, false);
-        self.aim(Goal::Join(offer));
+        self.aim(Goal::Join(purpose));
     }
 
     /// Asks to leave. The fence must be away.
@@ -119,7 +122,7 @@ impl Seat {
 
     /// The store has failed. The fence gets an error, and repeats a change by itself.
     pub fn fail(&mut self) {
-        if matches!(self.goal, Goal::Join(_) | Goal::Conclude) {
+        if matches!(self.goal, Goal::Join(_) | Goal::Insist(_) | Goal::Conclude) {
             // The transaction may have recorded a use.
             self.aim(Goal::Leave);
         }
@@ -182,7 +185,8 @@ impl Seat {
     pub fn plan(&self, around: &Around<'_>) -> Plan {
         match self.goal {
             Goal::Away => Plan::Rest,
-            Goal::Join(offer) => Plan::Do(joining(offer, around)),
+            Goal::Join(purpose) => Plan::Do(purpose.acts(false, around)),
+            Goal::Insist(purpose) => Plan::Do(purpose.acts(true, around)),
             Goal::Leave => Plan::Do(vec![self.handing_over(around).unwrap_or(Act::Unuse)]),
             Goal::Here => self.wanting(around).map_or(Plan::Rest, |act| Plan::Do(vec![act])),
             Goal::Conclude => self.concluding(around),
@@ -310,6 +314,7 @@ impl Seat {
             (None, _) | (_, None) => false,
         };
         let is_to_come = matches!(self.own, Some(Own::Reset(_))) || self.own_raise(around).is_some();
+        let highest = mark.map(|mark| mark.token).or(around.floor);
         let is_joined = match self.goal {
             Goal::Away | Goal::Here => return None,
             Goal::Leave if self.view.others.is_empty() && self.handing_over(around).is_some() => return None,
@@ -323,9 +328,15 @@ impl Seat {
             Goal::Conclude if want.is_some() || is_to_come && !self.is_wanted => return None,
             #[cfg(fence_mistakes)]
             Goal::Join(_) if crate::mistakes::makes("join-records-no-use") => want.is_none(),
-            Goal::Conclude | Goal::Join(_) => is_user,
+            Goal::Join(purpose) if !is_user && want.is_none() && !purpose.is_refused_by(highest) => {
+                self.goal = Goal::Insist(purpose);
+                return None;
+            }
+            Goal::Conclude | Goal::Join(_) | Goal::Insist(_) => is_user,
         };
-        (self.own, self.is_wanted) = (None, false);
+        // The fence is going to ask for the end of its own want, and the seat needs its view for that.
+        let wanted = self.offer().filter(|offer| want == Some(Want::Raise(*offer)));
+        (self.own, self.is_wanted) = (wanted.map(Own::Raise), wanted.is_some());
         self.goal = if is_joined { Goal::Here } else { Goal::Away };
         Some(Standing {
             is_joined,
@@ -333,27 +344,14 @@ impl Seat {
             want,
         })
     }
-}
 
-fn joining(offer: Option<Offer>, around: &Around<'_>) -> Vec<Act> {
-    let mut then = vec![Act::Use];
-    #[cfg(fence_mistakes)]
-    then.retain(|_| !crate::mistakes::makes("join-records-no-use"));
-    if let Some(Offer { level, max_step }) = offer.filter(|_| !around.is_held) {
-        let least = Token(max_step.map_or(0, |step| level.token.0.saturating_sub(step.into())));
-        let raise = |tests, otherwise| Act::If(tests, vec![Act::Mark(level)], otherwise);
-        let may_be_first = around
-            .floor
-            .is_none_or(|floor| (least..=level.token).contains(&floor));
-        let first = vec![Test::NoOthers, Test::MarkIs(Revision(0)), Test::FloorsAreKnown];
-        let first = may_be_first.then(|| raise(first, Vec::new()));
-        let higher = vec![
-            Test::NoOthers,
-            Test::MarkBetween(level.format, least, level.token),
-        ];
-        then.push(raise(higher, first.into_iter().collect()));
+    /// What the present join may raise the mark to.
+    pub(crate) fn offer(&self) -> Option<Level> {
+        match self.goal {
+            Goal::Join(purpose) | Goal::Insist(purpose) => purpose.offer,
+            Goal::Away | Goal::Here | Goal::Conclude | Goal::Leave => None,
+        }
     }
-    vec![Act::If(vec![Test::WantIs(Revision(0))], then, vec![Act::Unuse])]
 }
 
 /// A transaction has room for few operations.

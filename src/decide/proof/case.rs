@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::checker::Checkers;
-use super::Session;
+use super::{Seen, Session, Sighting};
 
 /// What a look at the store has shown.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -92,6 +92,8 @@ pub struct Case {
 #[derive(Debug)]
 struct State {
     finding: Option<Finding>,
+    /// See [`Seen::times_alive`].
+    times_alive: u64,
     /// Raises wait for one more look.
     is_demanded: bool,
     /// See [`Case::is_passed_first`].
@@ -109,6 +111,7 @@ impl Case {
             settle_after: Duration::ZERO,
             state: Mutex::new(State {
                 finding: None,
+                times_alive: 0,
                 is_demanded: false,
                 was_passed: false,
                 until: Instant::now(),
@@ -121,6 +124,18 @@ impl Case {
         self.state.lock().finding.clone()
     }
 
+    /// The findings, as far as other gates hear of them.
+    pub(crate) fn seen(&self) -> Seen {
+        let state = self.state.lock();
+        let latest = state.finding.as_ref().map(|finding| match finding {
+            Finding::Gone => Sighting::Gone,
+            Finding::Alive => Sighting::Alive,
+            Finding::Unprovable(_) => Sighting::OutOfSight,
+        });
+        let times_alive = state.times_alive;
+        Seen { latest, times_alive }
+    }
+
     /// Takes a finding. False if it is no news.
     pub(crate) fn note(&self, finding: Finding, now: Instant) -> bool {
         let mut state = self.state.lock();
@@ -130,6 +145,8 @@ impl Case {
         if state.finding == Some(Finding::Alive) {
             // If the session gets out of sight, it is like one whose answer was lost at that moment.
             state.until = state.until.max(now + self.settle_after);
+        } else if finding == Finding::Alive {
+            state.times_alive += 1;
         }
         std::mem::take(&mut state.is_demanded) | (state.finding.replace(finding.clone()) != Some(finding))
     }
@@ -210,6 +227,7 @@ impl CaseRegistry {
             settle_after,
             state: Mutex::new(State {
                 finding,
+                times_alive: 0,
                 is_demanded: false,
                 was_passed: false,
                 until,

@@ -5,6 +5,7 @@
 //! the findings, and says what they mean for a raise.
 
 mod case;
+mod sighting;
 mod unclean_run;
 
 use std::fmt;
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::checker::Checker;
 pub(crate) use self::case::{Case, CaseRegistry, Finding, NoProof, Wait};
+pub(crate) use self::sighting::{Agreement, Seen, Sighting, Stored, Update};
 pub(crate) use self::unclean_run::{Leftovers, Settled, UncleanRun};
 
 /// The record of a lost session names at most so many resources. A full list stands for all resources.

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 
 use super::Fence;
 use super::raises::Source;
+use super::reading::Reading;
 use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::crew::Standing;
 use crate::decide::fence::{Core, Door, Step};
@@ -29,6 +30,8 @@ pub struct ActiveFence {
     pub unstored: bool,
     pub reset: Option<PendingReset>,
     pub(super) join: Join,
+    /// What the last join has read, if it has left no use.
+    pub(super) reading: Option<Reading>,
     /// The gate has joined a resource without a mark. Only this state keeps such a fence in the table.
     is_kept: bool,
     /// Where the highest token came from. `None` if another gate has it.
@@ -99,6 +102,7 @@ impl ActiveFence {
             unstored: false,
             reset: None,
             join: Join::Over,
+            reading: None,
             is_kept: false,
             raised_by: None,
             storing_for: None,
@@ -116,6 +120,7 @@ impl ActiveFence {
 
     /// Takes from the ledger's answer what the core doesn't know of. This comes before the door opens.
     pub(super) fn note_standing(&mut self, door: &Door, standing: &Standing) {
+        self.reading = None;
         self.is_kept = standing.is_joined && standing.mark.is_none();
         if standing.mark.is_some_and(|mark| mark.is_vacant) && self.raised_by.is_none() {
             door.set_vacant(true);
@@ -199,7 +204,7 @@ pub fn forget(fence: &Fence<'_>, id: WaiterId) {
 pub fn rest(slot: &mut Option<Box<ActiveFence>>) {
     if slot
         .as_ref()
-        .is_some_and(|s| s.is_idle() && s.refused == 0 && !s.is_kept)
+        .is_some_and(|s| s.is_idle() && s.refused == 0 && !s.is_kept && s.reading.is_none())
     {
         *slot = None;
     }

@@ -3,7 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -83,6 +83,7 @@ impl Keeper {
             pause: None,
             confirmation: Confirmation::new(self.issuers.get().filter(|_| by != Actor::Operator), asks),
             joins: Joins::default(),
+            came_at: None,
             raised: false,
             write,
             by,
@@ -127,6 +128,8 @@ pub struct Admission<'k, 'a> {
     pause: Option<Pin<Box<Sleep>>>,
     confirmation: Confirmation,
     joins: Joins,
+    /// When the request has first found a fence away.
+    came_at: Option<Instant>,
     raised: bool,
     write: bool,
     by: Actor,
@@ -145,7 +148,7 @@ struct Wait<'k> {
 
 /// Why a request has not arrived at its fences. Nothing has changed there.
 enum Early {
-    /// A floor refuses the request, or a join has failed.
+    /// A floor or a [`super::reading::Reading`] refuses the request, or a join has failed.
     Refused(Refused),
     /// The gate has to join some of the resources first.
     Away,
@@ -334,6 +337,15 @@ impl<'k> Admission<'k, '_> {
             .any(|(slot, fence, ..)| is_away(fence, slot.as_deref()))
             && (fences.is_one_of_several || locked.iter().all(|(slot, _, index, ..)| is_equal(slot, *index)))
         {
+            let came_at = *self.came_at.get_or_insert_with(Instant::now);
+            let refused = locked.iter_mut().find_map(|(slot, _, index, ..)| {
+                let active = slot.as_deref_mut().expect("opened above");
+                active.refuse_by_reading(&self.asks[*index], *index, came_at)
+            });
+            if let Some(refused) = refused {
+                locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));
+                return Err(Early::Refused(refused));
+            }
             let may_offer = self.asks.len() == 1 && self.permit.is_some() && !self.confirmation.is_needed();
             let mut early = Early::Away;
             for (slot, fence, index, access, waiter) in &mut locked {

@@ -141,8 +141,12 @@ impl Fences {
     /// Why a floor refuses this ask, whose resource has seen no token. The floor stands for the forgotten mark
     /// in all respects, but only a raise admits a token.
     pub(super) fn floor_refusal(&self, ask: &Ask<'_>, index: usize) -> Option<Refused> {
-        let floors = self.floors.load();
-        ask.refusal(index, floors.over(ask.name, ask.format)?.mark.token)
+        ask.refusal(index, self.floor_over(ask.name, ask.format)?)
+    }
+
+    /// The token of the floor that counts for a resource without a mark.
+    pub(super) fn floor_over(&self, resource: &str, format: TokenFormat) -> Option<Token> {
+        Some(self.floors.load().over(resource, format)?.mark.token)
     }
 
     /// The floor that counts for a resource, if that has seen no token. It explains a refusal.

@@ -8,11 +8,12 @@ use std::time::Duration;
 use super::active::{self, ActiveFence, Join, WaiterId, WaiterKind};
 use super::fences::is_away;
 use super::raises::Source;
+use super::reading::Reading;
 use super::{Ask, Fence, Keeper, LapseWaiter, Refused};
 use crate::base::{Token, TokenFormat};
-use crate::decide::crew::{Level, Offer, Standing, Want};
+use crate::decide::crew::{Level, Offer, Purpose, Standing, Want};
 use crate::decide::fence::{Claim, Comparison, Effects, Key};
-use crate::decide::proof::{CaseRegistry, Finding, NameId};
+use crate::decide::proof::{Case, CaseRegistry, Finding, NameId};
 use crate::marks::ledger::{CrewReply, Floors, KeeperHandle, Presence, StoreError};
 use crate::observe::events::Actor;
 use crate::observe::paced;
@@ -31,8 +32,9 @@ pub(super) struct Joins {
 struct Request {
     key: Key,
     name: Arc<str>,
-    /// The kind of mark that the request can be compared with. An operator takes any.
-    format: Option<TokenFormat>,
+    purpose: Purpose,
+    /// An operator's token can be compared with any kind of mark.
+    is_operator: bool,
     offer: Option<(Offer, Source, Arc<AtomicBool>)>,
 }
 
@@ -91,7 +93,13 @@ impl Joins {
         self.due.push(Request {
             key: fence.key(),
             name: active.named(),
-            format: (!is_operator && !ask.is_bare()).then_some(ask.format),
+            purpose: Purpose {
+                claim: ask.claim,
+                format: ask.format,
+                max_step: ask.max_step,
+                offer: None,
+            },
+            is_operator,
             offer,
         });
         true
@@ -187,8 +195,9 @@ impl Keeper {
             Presence::Shared(crew) => {
                 request.offer.take_if(|_| self.doubts.is_held(request.key));
                 let offer = request.offer.as_ref().map(|(offer, ..)| *offer);
+                let purpose = offer.map_or(request.purpose, Purpose::from);
                 let told = move |answer: Result<_, _>| keeper.joined(request, answer.map(Some));
-                crew.join(name, offer, Box::new(told));
+                crew.join(name, purpose, Box::new(told));
             }
             Presence::Alone(uses) => {
                 let done = move |answer: Result<(), _>| keeper.joined(request, answer.map(|()| None));
@@ -203,9 +212,12 @@ impl Keeper {
         let Request {
             key,
             name,
-            format,
+            purpose,
+            is_operator,
             mut offer,
         } = request;
+        let has_token = matches!(purpose.claim, Claim::Token(_));
+        let format = (has_token && !is_operator).then_some(purpose.format);
         let fence = &self
             .fences
             .at(key)
@@ -225,6 +237,7 @@ impl Keeper {
             .as_deref_mut()
             .expect("a fence that joins keeps its active state");
         let (mut effects, mut raise, remembered) = (Effects::default(), None, active.core.mark());
+        let mut wanter = None;
         active.join = if answer.is_ok() { Join::Over } else { Join::Failed };
         match &answer {
             // A raise has overtaken the join.
@@ -248,7 +261,9 @@ impl Keeper {
             }
             Ok(Some(CrewReply {
                 standing,
+                asked_at,
                 has_raised,
+                has_wanted,
                 before,
             })) => {
                 active.raised_by = None;
@@ -259,7 +274,16 @@ impl Keeper {
                 active.core.learn(&fence.door, mark, standing.is_joined);
                 if let Some(want) = standing.want {
                     effects = self.follow(fence, active, want);
+                } else if !standing.is_joined {
+                    let highest = mark.or_else(|| self.fences.floor_over(&name, purpose.format));
+                    active.reading = highest.map(|highest| Reading::new(highest, purpose.format, *asked_at));
                 }
+                wanter = offer.take_if(|_| *has_wanted).map(|(_, source, has_raised)| {
+                    fence.set_only_read(source.raiser.read);
+                    has_raised.store(true, Ordering::Release);
+                    source
+                });
+                active.raised_by.clone_from(&wanter);
                 if !has_raised
                     && offer
                         .as_ref()
@@ -284,6 +308,9 @@ impl Keeper {
         drop(slot);
         if let Some((before, (offer, source, _))) = raise {
             self.raises.tell_raise(key, &name, offer.level, before, source);
+        }
+        if let Some(source) = wanter {
+            self.raises.remember(key, source);
         }
         if let Err(error) = &answer
             && !matches!(error, StoreError::NotOwner)
@@ -405,8 +432,12 @@ impl KeeperHandle for Keeper {
         names.iter().for_each(|name| self.note_forgotten(name));
     }
 
-    fn found(self: Arc<Self>, number: u64, finding: Finding) {
-        self.report(self.doubts.lost_case(number).map(|case| (case, finding)));
+    fn lost_case(&self, number: u64) -> Option<Arc<Case>> {
+        self.doubts.lost_case(number)
+    }
+
+    fn found(self: Arc<Self>, case: Arc<Case>, finding: Finding) {
+        self.report([(case, finding)]);
     }
 
     fn is_settled(&self) -> bool {

@@ -27,6 +27,7 @@ mod operator;
 mod ownership;
 mod quick;
 mod raises;
+mod reading;
 mod recent;
 mod session_watch;
 mod sessions;

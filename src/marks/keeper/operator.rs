@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use super::active::{PendingReset, WaiterKind};
 use super::fences::{Fences, is_away};
 use super::joining::MarkFetch;
+use super::reading::Reading;
 use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
 use crate::base::{Clock, Token, TokenFormat};
 use crate::decide::fence::{Claim, Step};
@@ -274,12 +275,13 @@ impl Keeper {
         self.issuers.note_raise(&order.resource);
         self.carry_out(&fence, deferred);
         tokio::select! {
-            done = durable => match done {
-                Ok(()) => Ok(before),
-                Err(_closed) => Err(OperatorError::Unstored),
-            },
-            () = poll_fn(|cx| place.poll_lapsed(cx)) => Err(OperatorError::NotOwner),
+            done = durable => done.map_err(|_closed| OperatorError::Unstored)?,
+            () = poll_fn(|cx| place.poll_lapsed(cx)) => return Err(OperatorError::NotOwner),
         }
+        if self.fences.is_one_of_several {
+            tokio::time::sleep(Reading::LIFE).await;
+        }
+        Ok(before)
     }
 
     /// See [`super::floors::FloorWriter::reset`].
@@ -290,7 +292,11 @@ impl Keeper {
         reason: String,
         by: String,
     ) -> Result<Token, StoreError> {
-        self.floor_writer.reset(&self.fences, floor, token, reason, by)
+        let before = self.floor_writer.reset(&self.fences, floor, token, reason, by)?;
+        if self.fences.is_one_of_several {
+            std::thread::sleep(Reading::LIFE);
+        }
+        Ok(before)
     }
 
     /// Waits until the fence has the store's mark, which other gates may have changed.

@@ -3,12 +3,12 @@
 
 use std::fmt::Debug;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{Audit, Done, Floors, StoreError};
 use crate::base::Token;
-use crate::decide::crew::{Level, Offer, Own, Standing, Want};
-use crate::decide::proof::{CaseRegistry, Finding, Leftovers, NameId, Reach, Session, Settled};
+use crate::decide::crew::{Level, Own, Purpose, Standing, Want};
+use crate::decide::proof::{Case, CaseRegistry, Finding, Leftovers, NameId, Reach, Session, Settled};
 use crate::decide::rules::Forgetting;
 
 /// The records that a ledger can keep. The default is none.
@@ -83,9 +83,13 @@ pub(crate) trait Uses: Send + Sync {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CrewReply {
     pub(crate) standing: Standing,
+    /// The standing is no older than this.
+    pub(crate) asked_at: Instant,
     /// Whether the join's offer has raised the mark.
     pub(crate) has_raised: bool,
-    /// The mark before that.
+    /// Whether it has become the want instead.
+    pub(crate) has_wanted: bool,
+    /// The mark before a raise.
     pub(crate) before: Option<Token>,
 }
 
@@ -101,7 +105,7 @@ pub(crate) trait Crew: Send + Sync {
     /// Comes before all other calls.
     fn attach(&self, keeper: Weak<dyn KeeperHandle>);
 
-    fn join(&self, name: Arc<str>, offer: Option<Offer>, on_reply: OnReply);
+    fn join(&self, name: Arc<str>, purpose: Purpose, on_reply: OnReply);
 
     fn leave(&self, id: NameId);
 
@@ -146,8 +150,11 @@ pub(crate) trait KeeperHandle: Send + Sync {
     /// This gate has deleted these marks.
     fn forgotten(&self, names: &[Arc<str>]);
 
-    /// Another gate has looked for a session of [`Crew::lose`].
-    fn found(self: Arc<Self>, number: u64, finding: Finding);
+    /// The case of a session of [`Crew::lose`], while it is open.
+    fn lost_case(&self, number: u64) -> Option<Arc<Case>>;
+
+    /// Another gate has looked for a lost session.
+    fn found(self: Arc<Self>, case: Arc<Case>, finding: Finding);
 
     /// Whether no write of this keeper is in flight or in doubt, or in a session that was never seen to end.
     fn is_settled(&self) -> bool;

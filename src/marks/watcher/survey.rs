@@ -1,6 +1,8 @@
 //! Compares marks and floors with what their lock service says now. A mark is always read before the service is
 //! asked, and no answer is older than its question. So a hand-over in between can't make a mark look too high.
 
+use std::panic::resume_unwind;
+
 use tokio::task::LocalSet;
 
 use super::Service;
@@ -9,6 +11,9 @@ use crate::locks::{Changes, LockState, Observer, Trouble};
 use crate::marks::keeper::Keeper;
 use crate::marks::ledger::{Floor, StoreError};
 use crate::net::task;
+
+/// So many threads read marks side by side.
+const READERS: usize = 16;
 
 /// Resources, each with its highest token.
 pub(crate) type Marks = Vec<(String, Token)>;
@@ -45,19 +50,24 @@ impl Service {
     }
 
     /// The marks of those among these resources that this service's locks guard. It blocks the thread.
-    pub(crate) fn marks_of(&self, keeper: &Keeper, resources: Vec<String>) -> Result<Marks, StoreError> {
-        let mut marks = Vec::new();
-        for resource in resources
-            .into_iter()
-            .filter(|name| self.config.names.lock_of(name).is_some())
-        {
-            marks.extend(
-                keeper
-                    .show(&resource)?
-                    .and_then(|fence| Some((resource, fence.highest?))),
-            );
-        }
-        Ok(marks)
+    pub(crate) fn marks_of(&self, keeper: &Keeper, mut resources: Vec<String>) -> Result<Marks, StoreError> {
+        resources.retain(|name| self.config.names.lock_of(name).is_some());
+        let read = |part: &[String]| {
+            let mut marks = Vec::new();
+            for resource in part {
+                let highest = keeper.show(resource)?.and_then(|fence| fence.highest);
+                marks.extend(highest.map(|highest| (resource.clone(), highest)));
+            }
+            Ok(marks)
+        };
+        // Each mark can cost a round trip.
+        let parts = resources.chunks(resources.len().div_ceil(READERS).max(1));
+        std::thread::scope(|scope| {
+            let readers: Vec<_> = parts.map(|part| scope.spawn(|| read(part))).collect();
+            let ended = readers.into_iter().map(|reader| reader.join());
+            let parts = ended.map(|part| part.unwrap_or_else(|panic| resume_unwind(panic)));
+            Ok(parts.collect::<Result<Vec<Marks>, StoreError>>()?.concat())
+        })
     }
 
     /// The floors over this service's resources, and for each whether it covers no others.

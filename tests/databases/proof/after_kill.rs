@@ -13,7 +13,7 @@ use crate::http::standby::wait_active;
 
 const SETTLED: &str = r#""settled":true"#;
 
-fn active(setup: Setup, port: u16, etcd: &Etcd, owner_ttl: &str) -> Gate {
+pub(super) fn active(setup: Setup, port: u16, etcd: &Etcd, owner_ttl: &str) -> Gate {
     let endpoints = etcd.endpoints();
     let store = format!(
         "{{ kind: etcd, endpoints: {endpoints:?}, prefix: /p/, active: all, owner_ttl: {owner_ttl} }}"

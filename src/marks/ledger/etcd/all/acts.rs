@@ -43,15 +43,13 @@ impl<'s> Subject<'s> {
     /// tests, and reads none: each read makes etcd's work on a raise longer.
     pub(super) fn operation(&self, acts: &[Act]) -> TxnOp {
         match fork(acts) {
-            Some(fork) => self.forked(&fork, &[]),
-            None => TxnOp::txn(Txn::new().and_then(self.branch(acts, &[]))),
+            Some(fork) => self.forked(&fork),
+            None => TxnOp::txn(Txn::new().and_then(self.branch(acts))),
         }
     }
 
-    /// `earlier` are the acts of the forks above. They move into each branch.
-    fn forked(&self, fork: &Fork<'_>, earlier: &[Act]) -> TxnOp {
-        let earlier = [earlier, fork.earlier].concat();
-        let mut then = self.branch(fork.then, &earlier);
+    fn forked(&self, fork: &Fork<'_>) -> TxnOp {
+        let mut then = self.branch(fork.then);
         if fork
             .tests
             .iter()
@@ -60,18 +58,14 @@ impl<'s> Subject<'s> {
             then.insert(0, TxnOp::get(self.keys.mark(self.name), None));
         }
         let tested = Txn::new().when(self.when(fork.tests, fork.then));
-        TxnOp::txn(
-            tested
-                .and_then(then)
-                .or_else(self.branch(fork.otherwise, &earlier)),
-        )
+        TxnOp::txn(tested.and_then(then).or_else(self.branch(fork.otherwise)))
     }
 
-    fn branch(&self, acts: &[Act], earlier: &[Act]) -> Vec<TxnOp> {
+    fn branch(&self, acts: &[Act]) -> Vec<TxnOp> {
         if let Some(fork) = fork(acts) {
-            return vec![self.forked(&fork, earlier)];
+            return vec![self.forked(&fork)];
         }
-        let mut operations = self.acts(&[earlier, acts].concat());
+        let mut operations = self.acts(acts);
         if written(acts).is_none() {
             let uses = GetOptions::new().with_prefix().with_keys_only();
             operations.extend([
@@ -92,13 +86,11 @@ impl<'s> Subject<'s> {
         revision: Revision,
     ) -> Result<(Option<Level>, View), OpenError> {
         let strange = || OpenError::Failed("etcd's answer doesn't fit the request".to_owned());
-        let mut is_user = false;
         let reads: Vec<Vec<KeyValue>> = loop {
             let Some(TxnOpResponse::Txn(taken)) = answer else {
                 return Err(strange());
             };
             if let Some(fork) = fork(acts) {
-                is_user |= fork.earlier.contains(&Act::Use);
                 acts = if taken.succeeded() {
                     fork.then
                 } else {
@@ -113,7 +105,7 @@ impl<'s> Subject<'s> {
         if let Some(level) = written(acts) {
             let view = View {
                 mark: Some((level, revision)),
-                is_user: is_user || acts.contains(&Act::Use),
+                is_user: acts.contains(&Act::Use),
                 ..View::default()
             };
             return Ok((reads.iter().flatten().next().map(read_level).transpose()?, view));
@@ -201,21 +193,19 @@ impl<'s> Subject<'s> {
     }
 }
 
-/// Acts that end with tests on which a write of the mark depends.
+/// Tests on which a write of the mark depends.
 struct Fork<'a> {
-    earlier: &'a [Act],
     tests: &'a [Test],
     then: &'a [Act],
     otherwise: &'a [Act],
 }
 
 fn fork(acts: &[Act]) -> Option<Fork<'_>> {
-    let (Act::If(tests, then, otherwise), earlier) = acts.split_last()? else {
+    let [Act::If(tests, then, otherwise)] = acts else {
         return None;
     };
     let may_write = |acts: &[Act]| written(acts).is_some() || fork(acts).is_some();
     (may_write(then) || may_write(otherwise)).then_some(Fork {
-        earlier,
         tests,
         then,
         otherwise,
@@ -236,7 +226,7 @@ pub(super) fn audits(acts: &[Act]) -> bool {
         .any(|act| matches!(act, Act::If(_, then, _) if then.contains(&Act::Audit)))
 }
 
-/// About how many bytes the acts for this resource add to a request.
+/// About how many bytes the acts for this resource add to a request, with an entry for the audit trail.
 pub(super) fn bytes(name: &str) -> usize {
-    10 * name.len() + 2048
+    14 * name.len() + 3072
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender};
 
-use crate::decide::crew::{GateId, Level, Offer, Own, Want};
+use crate::decide::crew::{GateId, Level, Own, Purpose, Want};
 use crate::decide::proof::{NameId, Reach, Session};
 use crate::decide::rules::Forgetting;
 use crate::marks::ledger::etcd::jobs::Caller;
@@ -106,7 +106,7 @@ impl CrewState {
 /// A request to the writer.
 pub(super) enum Order {
     Attach(Weak<dyn KeeperHandle>),
-    Join(Arc<str>, Option<Offer>, JoinWaiter),
+    Join(Arc<str>, Purpose, JoinWaiter),
     Leave(NameId),
     Announce(Arc<str>, Level),
     Conclude(Arc<str>, Option<Own>, Option<Audit>, JoinWaiter),
@@ -166,9 +166,9 @@ impl Crew for Link {
         self.send(Order::Attach(keeper));
     }
 
-    fn join(&self, name: Arc<str>, offer: Option<Offer>, on_reply: OnReply) {
+    fn join(&self, name: Arc<str>, purpose: Purpose, on_reply: OnReply) {
         self.has_joined.store(true, Ordering::SeqCst);
-        self.send(Order::Join(name, offer, JoinWaiter(Some(on_reply))));
+        self.send(Order::Join(name, purpose, JoinWaiter(Some(on_reply))));
     }
 
     fn leave(&self, id: NameId) {

@@ -1,23 +1,37 @@
 //! Sessions whose answer a gate has lost, and which it can't look for itself. The new holder may log in at another
-//! gate, so all gates get the case, and pass their findings back through its key.
+//! gate, so all gates get the case, and share their findings through its key.
 //!
 //! A mark is written only by a gate that knows all these keys: its transaction compares their revisions.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
-use tokio::time::sleep;
 
 use super::membership::Membership;
-use super::values::{LOST, LostValue, Sighting, none_newer, revision_is};
+use super::values::{LOST, LostValue, none_newer};
 use crate::decide::crew::GateId;
-use crate::decide::proof::{Case, Finding, LOST_RESOURCES_MAX, NameId, Session, Wait};
+use crate::decide::proof::{
+    Agreement, Case, Finding, LOST_RESOURCES_MAX, NameId, Session, Sighting, Stored, Wait,
+};
+use crate::marks::ledger::KeeperHandle;
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::cluster::ranges_read;
-use crate::marks::ledger::etcd::jobs::WriterExit;
-use crate::marks::ledger::etcd::values::{FORMAT_ALL, Keys, json};
+use crate::marks::ledger::etcd::values::{FORMAT_ALL, Keys};
+
+/// The gate of a lost session, and its number there.
+pub(super) type LostId = (GateId, u64);
+
+pub(super) type LostCases = HashMap<LostId, LostCase>;
+
+/// What this gate knows of a lost session.
+#[derive(Clone)]
+pub(super) struct LostCase {
+    pub case: Arc<Case>,
+    pub agreement: Agreement,
+}
 
 impl LostValue {
     pub(super) fn new(session: Session, resources: &[NameId]) -> LostValue {
@@ -27,6 +41,11 @@ impl LostValue {
             resources: resources.iter().map(ToString::to_string).collect(),
             sighting: None,
         }
+    }
+
+    pub(super) fn stored(&self, revision: i64) -> Stored {
+        let sighting = self.sighting;
+        Stored { sighting, revision }
     }
 
     fn may_write(&self, hash: &String) -> bool {
@@ -50,12 +69,18 @@ pub(super) fn wait_for(member: &Membership, name: &str) -> Option<(Wait, String)
     let others = roster.lost.iter().filter(|((gate, _), _)| *gate != member.id);
     let own = own.iter().map(|(number, value)| {
         let id = (member.id, *number);
-        (id, roster.lost.get(&id).map_or(value, |(stored, _)| stored))
+        let stored = roster
+            .lost
+            .get(&id)
+            .map(|(value, revision)| (id, value, *revision));
+        stored.unwrap_or((id, value, 0))
     });
-    let all = others.map(|(id, (value, _))| (*id, value)).chain(own);
+    let all = others
+        .map(|(id, (value, revision))| (*id, value, *revision))
+        .chain(own);
     let waits = all
-        .filter(|(_, value)| value.may_write(&hash))
-        .map(|(id, value)| (wait_of(member, id, value), value));
+        .filter(|(_, value, _)| value.may_write(&hash))
+        .map(|(id, value, revision)| (wait_of(member, id, value.stored(revision)), value));
     let (wait, value) = waits
         .filter(|(wait, _)| *wait > Wait::Over)
         .max_by_key(|(wait, _)| *wait)?;
@@ -69,13 +94,14 @@ pub(super) fn wait_for(member: &Membership, name: &str) -> Option<(Wait, String)
     ))
 }
 
-fn wait_of(member: &Membership, id: (GateId, u64), value: &LostValue) -> Wait {
+fn wait_of(member: &Membership, id: LostId, stored: Stored) -> Wait {
     let cases = member.lost_cases.borrow();
-    match (value.sighting, cases.get(&id).zip(member.keeper())) {
+    match (stored.sighting, cases.get(&id).zip(member.keeper())) {
         (Some(Sighting::Gone), _) => Wait::Over,
-        (_, Some((case, _))) if case.finding() == Some(Finding::Gone) => Wait::Over,
+        (_, Some((known, _))) if known.case.finding() == Some(Finding::Gone) => Wait::Over,
         (Some(Sighting::Alive), _) => Wait::Proof,
-        (_, Some((case, keeper))) => case.wait(keeper.cases(), Instant::now()),
+        (_, Some((known, _))) if known.agreement.has_to_take(stored) => Wait::Proof,
+        (_, Some((known, keeper))) => known.case.wait(keeper.cases(), Instant::now()),
         // The keeper has the case, and holds its own changes back.
         (_, None) if id.0 == member.id => Wait::Unchecked,
         (_, None) => Wait::Proof,
@@ -106,94 +132,33 @@ pub(super) fn learn(
     Ok(())
 }
 
-/// Gives this gate a case for each lost session of the others.
-fn open_cases(member: &Membership) {
+/// Gives this gate a case for each lost session in the roster.
+pub(super) fn open_cases(member: &Membership) {
     let (roster, mut cases) = (member.roster.borrow(), member.lost_cases.borrow_mut());
     if cases.extract_if(|id, _| !roster.lost.contains_key(id)).count() > 0 {
         member.reconsider();
     }
     let Some(keeper) = member.keeper() else { return };
-    for (id, (value, _)) in roster.lost.iter().filter(|((gate, _), _)| *gate != member.id) {
-        cases.entry(*id).or_insert_with(|| {
-            // The session's own gate waits for the time, and keeps its uses for so long.
-            let settle_after = member.cluster.settings.settle_after.get();
-            let case = keeper
-                .cases()
-                .open(value.session.clone(), Instant::now(), settle_after);
-            keeper.cases().opened.notify_waiters();
-            member.reconsider();
-            case
-        });
-    }
-}
-
-/// Never returns.
-pub(super) async fn run(member: &Membership) -> WriterExit {
-    // For the sessions of other gates, the sighting that this gate has passed on.
-    let mut passed: HashMap<(GateId, u64), Sighting> = HashMap::new();
-    // For this gate's own sessions, the revision whose sighting the keeper has got.
-    let mut taken: HashMap<u64, i64> = HashMap::new();
-    loop {
-        sleep(TICK).await;
-        let lost = member.roster.borrow().lost.clone();
-        open_cases(member);
-        passed.retain(|id, _| lost.contains_key(id));
-        taken.retain(|number, _| lost.contains_key(&(member.id, *number)));
-        let Some(keeper) = member.keeper() else {
+    for (&(gate, number), (value, _)) in &roster.lost {
+        let Entry::Vacant(place) = cases.entry((gate, number)) else {
             continue;
         };
-        let is_timed = |case: &Arc<Case>| matches!(case.wait(keeper.cases(), Instant::now()), Wait::Until(_));
-        for ((gate, number), (value, revision)) in lost {
-            if gate == member.id {
-                if let Some(sighting) = value
-                    .sighting
-                    .filter(|_| taken.insert(number, revision) != Some(revision))
-                {
-                    Arc::clone(&keeper).found(number, finding_of(sighting));
-                }
-                continue;
-            }
-            let case = member.lost_cases.borrow().get(&(gate, number)).cloned();
-            let sighting = match case.as_ref().and_then(|case| case.finding()) {
-                Some(Finding::Gone) => Sighting::Gone,
-                Some(Finding::Alive) => Sighting::Alive,
-                Some(Finding::Unprovable(_)) if value.sighting == Some(Sighting::Alive) => {
-                    Sighting::OutOfSight
-                }
-                // It was alive between two ticks: nothing else gives this gate's case a time.
-                Some(Finding::Unprovable(_))
-                    if value.sighting.is_none() && case.as_ref().is_some_and(is_timed) =>
-                {
-                    Sighting::Alive
-                }
-                Some(Finding::Unprovable(_)) | None => continue,
-            };
-            if passed.get(&(gate, number)) == Some(&sighting) || value.sighting == Some(Sighting::Gone) {
-                continue;
-            }
-            let key = member.cluster.keys.lost(gate, number);
-            let value = LostValue {
-                sighting: Some(sighting),
-                ..value
-            };
-            let unchanged = Txn::new().when([revision_is(key.clone(), revision)]);
-            let answer = member
-                .cluster
-                .transact(&unchanged.and_then([TxnOp::put(key, json(&value), None)]))
-                .await;
-            if answer.is_ok_and(|answer| answer.succeeded()) {
-                passed.insert((gate, number), sighting);
-            }
+        let case = match gate == member.id {
+            true => keeper.lost_case(number),
+            false => Some(open_case(member, &*keeper, &value.session)),
+        };
+        if let Some(case) = case {
+            let agreement = Agreement::default();
+            place.insert(LostCase { case, agreement });
         }
     }
 }
 
-fn finding_of(sighting: Sighting) -> Finding {
-    match sighting {
-        Sighting::Gone => Finding::Gone,
-        Sighting::Alive => Finding::Alive,
-        Sighting::OutOfSight => Finding::Unprovable("another gate has lost sight of the session".into()),
-    }
+/// The case has no time of its own: the session's gate waits for that, and keeps its uses for so long.
+fn open_case(member: &Membership, keeper: &dyn KeeperHandle, session: &Session) -> Arc<Case> {
+    let settle_after = member.cluster.settings.settle_after.get();
+    let case = keeper.cases().open(session.clone(), Instant::now(), settle_after);
+    keeper.cases().opened.notify_waiters();
+    member.reconsider();
+    case
 }
-
-const TICK: Duration = Duration::from_millis(50);

@@ -8,10 +8,11 @@ use std::time::Instant;
 use tokio::sync::{Notify, Semaphore};
 
 use super::link::CrewState;
+use super::lost::LostCases;
 use super::roster::{Gate, Roster};
 use super::values::{LostValue, State};
 use crate::decide::crew::GateId;
-use crate::decide::proof::{Case, Wait};
+use crate::decide::proof::Wait;
 use crate::decide::rules::Forgetting;
 use crate::marks::ledger::KeeperHandle;
 use crate::marks::ledger::etcd::cluster::Cluster;
@@ -24,8 +25,8 @@ pub(super) struct Membership {
     pub tenure: Arc<Tenure>,
     pub roster: RefCell<Roster>,
     pub keeper: RefCell<Option<Weak<dyn KeeperHandle>>>,
-    /// This gate's cases for the lost sessions of others.
-    pub lost_cases: RefCell<HashMap<(GateId, u64), Arc<Case>>>,
+    /// This gate's cases for the lost sessions in the roster.
+    pub lost_cases: RefCell<LostCases>,
     /// This gate's lost sessions that the others are to look for, by their numbers.
     pub own_lost: RefCell<HashMap<u64, LostValue>>,
     pub forgetting: RefCell<Arc<Forgetting>>,

@@ -2,7 +2,7 @@
 //!
 //! A tenure is here one membership in the crew, under an id of its own. `entering.rs` begins it. Then these tasks
 //! share the agent's thread: `heartbeat.rs` renews the membership and follows the others, `writer.rs` carries out
-//! this gate's transactions, `retiring.rs` deals with gates that have ended, `lost.rs` with lost answers,
+//! this gate's transactions, `retiring.rs` deals with gates that have ended, `sightings.rs` with lost answers,
 //! `settling.rs` with waits that are over, `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
 
 mod acts;
@@ -23,6 +23,7 @@ mod retiring;
 mod roster;
 mod seats;
 mod settling;
+mod sightings;
 mod turn;
 mod unpublished;
 mod values;
@@ -85,7 +86,7 @@ impl Service {
             reason = self.member.tenure.lost_by(renewing) => WriterExit::Over(reason),
             written = Box::pin(self.writer.run(jobs)) => written,
             never = Box::pin(retiring::run(&self.member)) => never,
-            never = Box::pin(lost::run(&self.member)) => never,
+            never = Box::pin(sightings::run(&self.member)) => never,
             never = Box::pin(settling::run(&self.member, &self.settled)) => never,
             never = Box::pin(news::run(&self.member)) => never,
             never = Box::pin(forgetting::run(&self.member)) => never,

@@ -24,6 +24,11 @@ impl Pace {
         self.expected = Some((requests.min(ENOUGH), now + wait));
     }
 
+    /// The time of a transaction that doesn't queue.
+    pub(super) fn round_trip(&self) -> Duration {
+        self.quickest.unwrap_or_default()
+    }
+
     /// Before which moment no transaction for so many requests should begin.
     pub(super) fn waits_until(&self, requests: usize) -> Option<Instant> {
         self.expected

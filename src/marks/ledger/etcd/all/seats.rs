@@ -13,7 +13,7 @@ use super::membership::Membership;
 use super::pace::ENOUGH;
 use super::values::State;
 use crate::base::TokenFormat;
-use crate::decide::crew::{Act, Around, GateId, Level, Offer, Own, Plan, Seat, View, Want};
+use crate::decide::crew::{Act, Around, GateId, Level, Own, Plan, Purpose, Seat, View, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Wait};
 use crate::marks::ledger::{Audit, CrewReply, Floors, StoreError};
@@ -25,6 +25,8 @@ pub(super) struct Seats {
     agenda: BTreeSet<(Instant, NameId)>,
     pub leaves: Leaves,
     waiting: BTreeSet<NameId>,
+    /// The time of a transaction that doesn't queue.
+    pub round_trip: Duration,
 }
 
 pub(super) struct Place {
@@ -33,11 +35,20 @@ pub(super) struct Place {
     seat: Seat,
     /// The format of this gate's own token, for its floor.
     format: TokenFormat,
-    offer: Option<Offer>,
+    /// The gate's join has just written a want.
+    has_wanted: bool,
     waiter: Option<JoinWaiter>,
     due: Option<Instant>,
     /// How long the seat waits before it reads its view again.
     pause: Duration,
+}
+
+/// A transaction that has an answer.
+#[derive(Clone, Copy)]
+pub(super) struct Landing {
+    pub sent_at: Instant,
+    /// The store's revision after it.
+    pub revision: Revision,
 }
 
 impl Place {
@@ -55,6 +66,7 @@ impl Seats {
             agenda: BTreeSet::new(),
             leaves: Leaves::default(),
             waiting: BTreeSet::new(),
+            round_trip: Duration::ZERO,
         }
     }
 
@@ -62,10 +74,9 @@ impl Seats {
         &self.places[&id]
     }
 
-    pub(super) fn join(&mut self, name: Arc<str>, offer: Option<Offer>, waiter: JoinWaiter) {
-        let (id, place) = self.ask(name, offer.map(|offer| offer.level), waiter);
-        place.offer = offer;
-        place.seat.join(offer);
+    pub(super) fn join(&mut self, name: Arc<str>, purpose: Purpose, waiter: JoinWaiter) {
+        let (id, place) = self.ask(name, Some(purpose.format), waiter);
+        place.seat.join_for(purpose);
         self.schedule(id, Duration::ZERO);
     }
 
@@ -76,14 +87,24 @@ impl Seats {
         audit: Option<Audit>,
         waiter: JoinWaiter,
     ) {
-        let level = own.map(|(Own::Raise(level) | Own::Reset(level))| level);
-        let (id, place) = self.ask(name, level, waiter);
+        let format = own.map(|(Own::Raise(level) | Own::Reset(level))| level.format);
+        let (id, place) = self.ask(name, format, waiter);
         place.audit = audit.or(place.audit.take());
         place.seat.conclude(own);
-        self.schedule(id, Duration::ZERO);
+        // The users have heard of the want when this gate has. If they leave first, its next transaction joins.
+        let wait = match std::mem::take(&mut place.has_wanted) {
+            true => self.round_trip / 8,
+            false => Duration::ZERO,
+        };
+        self.schedule(id, wait);
     }
 
-    fn ask(&mut self, name: Arc<str>, level: Option<Level>, waiter: JoinWaiter) -> (NameId, &mut Place) {
+    fn ask(
+        &mut self,
+        name: Arc<str>,
+        format: Option<TokenFormat>,
+        waiter: JoinWaiter,
+    ) -> (NameId, &mut Place) {
         let id = NameId::of(&name);
         self.leaves.remove(id);
         let place = self.places.entry(id).or_insert_with(|| Place {
@@ -91,13 +112,15 @@ impl Seats {
             audit: None,
             seat: Seat::default(),
             format: TokenFormat::Integer,
-            offer: None,
+            has_wanted: false,
             waiter: None,
             due: None,
             pause: PAUSE_MIN,
         });
-        place.format = level.map_or(place.format, |level| level.format);
-        (place.waiter, place.offer, place.pause) = (Some(waiter), None, PAUSE_MIN);
+        place.format = format.unwrap_or(place.format);
+        // A read that is under way would delay the answer to news.
+        let pause = (4 * self.round_trip).clamp(PAUSE_MIN, PAUSE_MAX);
+        (place.waiter, place.pause) = (Some(waiter), pause);
         (id, place)
     }
 
@@ -208,7 +231,7 @@ impl Seats {
     }
 
     /// Takes the want that a leave has found. The mark is the one that the gate has used.
-    pub(super) fn see_leave(&mut self, id: NameId, want: Option<(Want, Revision)>, revision: Revision) {
+    pub(super) fn see_leave(&mut self, id: NameId, want: Option<(Want, Revision)>, landing: Landing) {
         let mark = self.place(id).seat.view().mark;
         self.see(
             id,
@@ -218,7 +241,7 @@ impl Seats {
                 ..View::default()
             },
             None,
-            revision,
+            landing,
         );
     }
 
@@ -248,21 +271,26 @@ impl Seats {
         self.schedule(id, Duration::ZERO);
     }
 
-    /// Takes the view after the transaction of this revision. `before` is the mark before it, which it may have written.
-    pub(super) fn see(&mut self, id: NameId, view: View, before: Option<Level>, revision: Revision) {
-        let has_written = view.mark.is_some_and(|(_, at)| at == revision);
+    /// Takes the view after a transaction. `before` is the mark before it, which it may have written.
+    pub(super) fn see(&mut self, id: NameId, view: View, before: Option<Level>, landing: Landing) {
+        let is_own_work = |at: Revision| at == landing.revision && self.place(id).seat.offer().is_some();
+        let has_raised = view.mark.is_some_and(|(_, at)| is_own_work(at));
+        let has_wanted = view.want.is_some_and(|(_, at)| is_own_work(at));
         if view.want.is_none()
             && let Entry::Occupied(heard) = self.member.roster.borrow_mut().wants.entry(id)
-            && heard.get().revision <= revision
+            && heard.get().revision <= landing.revision
         {
             heard.remove();
         }
-        let standing = self.with(id, |seat, around| seat.see(view, around));
-        if let Some(standing) = standing {
-            let offer = self.places.get_mut(&id).and_then(|place| place.offer.take());
+        if let Some(standing) = self.with(id, |seat, around| seat.see(view, around)) {
+            self.places
+                .entry(id)
+                .and_modify(|place| place.has_wanted = has_wanted);
             let reply = CrewReply {
                 standing,
-                has_raised: has_written && offer.is_some(),
+                asked_at: landing.sent_at,
+                has_raised,
+                has_wanted,
                 before: before.map(|level| level.token),
             };
             self.tell(id, Ok(reply));
@@ -351,7 +379,7 @@ impl Seats {
                 .get_mut(&id)
                 .expect("a seat that is due has its place"),
         );
-        let (name, has_own) = (&*place.name, place.seat.has_own() || place.offer.is_some());
+        let (name, has_own) = (&*place.name, place.seat.has_own() || place.seat.offer().is_some());
         // The new holder's login looks for old sessions. A gate that only waits with it must not be faster.
         let bearable = || match has_own || member.keeper().is_some_and(|keeper| keeper.has_waiters(name)) {
             true => Wait::Unchecked,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::base::clock::wall_ms;
 use crate::base::{Token, TokenFormat};
 use crate::decide::crew::{GateId, Level, Want};
-use crate::decide::proof::{NameId, Reach, Session};
+use crate::decide::proof::{NameId, Reach, Session, Sighting};
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::values::{self, DecodeError, FORMAT_ALL, Keys};
 use crate::marks::ledger::{Mark, ms_up};
@@ -186,15 +186,6 @@ pub(super) struct LostValue {
     /// The hashes of the resources that its writes were for.
     pub resources: Vec<String>,
     pub sighting: Option<Sighting>,
-}
-
-/// What another gate has last seen of a lost session.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Sighting {
-    Gone,
-    Alive,
-    OutOfSight,
 }
 
 /// The value of `all:want/HASH`.

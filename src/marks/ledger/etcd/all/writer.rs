@@ -17,7 +17,7 @@ use super::link::{JoinWaiter, Order};
 use super::membership::Membership;
 use super::pace::Pace;
 use super::record::Record;
-use super::seats::Seats;
+use super::seats::{Landing, Seats};
 use super::turn::{Answers, Missed, RETIRED, Turn};
 use super::unpublished::Unpublished;
 use super::values::{ALIVE, GATE, LostValue, State, TURN, delete_below, mark_of, revision_is};
@@ -186,7 +186,7 @@ impl TransactionWriter {
             {
                 refuse_long(&name, waiter);
             }
-            Order::Join(name, offer, waiter) => self.seats.join(name, offer, waiter),
+            Order::Join(name, purpose, waiter) => self.seats.join(name, purpose, waiter),
             Order::Leave(id) => self.seats.leave(id),
             Order::Announce(name, level) => self.seats.announce(&name, level),
             Order::Conclude(name, own, audit, waiter) => self.seats.conclude(name, own, audit, waiter),
@@ -242,15 +242,14 @@ impl TransactionWriter {
         {
             batch.sessions.push(session);
         }
-        let (mut bytes, mut audits) = (self.record.bytes(), false);
+        let mut bytes = self.record.bytes();
         // No use may go before etcd has all lost sessions.
         while self.lost.is_empty()
             && batch.len() < self.width
             && let Some((id, acts)) = self.seats.next(now)
         {
             bytes += acts::bytes(&self.seats.place(id).name);
-            let is_second_reset = acts::audits(&acts) && std::mem::replace(&mut audits, true);
-            if is_second_reset || bytes > BYTES_MAX && !batch.seats.is_empty() {
+            if bytes > BYTES_MAX && !batch.seats.is_empty() {
                 self.seats.again(id);
                 break;
             }
@@ -282,9 +281,10 @@ impl TransactionWriter {
                     (self.on_commit)(started.elapsed());
                     let requests = batch.seats.len() + self.orders.len();
                     self.pace.note(started.elapsed(), requests, Instant::now());
+                    self.seats.round_trip = self.pace.round_trip();
                 }
                 self.seats.leaves.plan_look(Some(Duration::ZERO));
-                return self.landed(batch, answers);
+                return self.landed(batch, answers, started);
             }
             Err(Missed::Retired) => return Err(over(RETIRED)),
             Err(Missed::Overtaken) => self.put_back(batch),
@@ -321,13 +321,19 @@ impl TransactionWriter {
         let (keys, me) = (&self.member.cluster.keys, self.member.id);
         let floors = Txn::new().when([revision_is(keys.floors(), self.floors_revision.0)]);
         let mut operations = vec![TxnOp::txn(floors.or_else([TxnOp::get(keys.floors(), None)]))];
+        // A reset that has to wait leaves a gap in the numbers.
+        let mut number = match batch.seats.iter().any(|(_, acts)| acts::audits(acts)) {
+            true => next_audit(&self.member.cluster).await?,
+            false => 0,
+        };
         for (id, acts) in &batch.seats {
             let (mut subject, place) = (self.subject(*id, batch.lost_at), self.seats.place(*id));
             if let Some((Want::Reset(level, _), audit)) = place.want().zip(place.audit.as_ref())
                 && acts::audits(acts)
             {
                 let entry = values::write_reset(&place.name, &mark_of(level), audit);
-                subject.audit = Some((next_audit(&self.member.cluster).await?, entry));
+                subject.audit = Some((number, entry));
+                number += 1;
             }
             operations.push(subject.operation(acts));
         }
@@ -343,7 +349,9 @@ impl TransactionWriter {
         Ok(operations)
     }
 
-    fn landed(&mut self, batch: Batch, (mut answers, revision): Answers) -> Result<(), WriterExit> {
+    fn landed(&mut self, batch: Batch, answers: Answers, sent_at: Instant) -> Result<(), WriterExit> {
+        let (mut answers, revision) = (answers.0, Revision(answers.1));
+        let landing = Landing { sent_at, revision };
         self.record.stored(&Ok(()));
         if let Some(TxnOpResponse::Txn(floors)) = answers.next()
             && !floors.succeeded()
@@ -359,15 +367,13 @@ impl TransactionWriter {
             }
         }
         let last = answers.rfind(|answer| matches!(answer, TxnOpResponse::Txn(_)));
-        lost::learn(&self.member, last, revision).map_err(over)?;
+        lost::learn(&self.member, last, revision.0).map_err(over)?;
         for (id, acts) in batch.seats {
             match self
                 .subject(id, batch.lost_at)
-                .read(&acts, answers.next(), Revision(revision))
+                .read(&acts, answers.next(), revision)
             {
-                Ok((before, view)) => {
-                    self.seats.see(id, view, before, Revision(revision));
-                }
+                Ok((before, view)) => self.seats.see(id, view, before, landing),
                 Err(error) => self
                     .seats
                     .fail_for_good(id, &StoreError::Failed(error.to_string())),
@@ -375,8 +381,7 @@ impl TransactionWriter {
         }
         let mut wants = leaves::wants(answers.next()).into_iter();
         for id in batch.leaves {
-            self.seats
-                .see_leave(id, wants.next().flatten(), Revision(revision));
+            self.seats.see_leave(id, wants.next().flatten(), landing);
         }
         for (_, (_, mut caller)) in batch.sessions {
             caller.tell(Ok(()));

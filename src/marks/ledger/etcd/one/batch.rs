@@ -47,17 +47,15 @@ impl Bounds {
         names.take(self.count).take_while(fits).count().max(1)
     }
 
-    /// Takes the next changes that fit into one transaction. It can change each mark only once, and a change
-    /// that adds to the audit trail has a transaction of its own.
+    /// Takes the next changes that fit into one transaction. It can change each mark only once.
     pub(super) fn take(&self, queue: &mut VecDeque<Pending>) -> Vec<Pending> {
         let mut batch: Vec<Pending> = Vec::new();
         let mut names = HashSet::new();
-        let mut bytes = 0;
+        let (mut keys, mut bytes) = (0, 0);
         while let Some(next) = queue.front() {
-            let records = |pending: &Pending| pending.change.audit().is_some();
-            let alone = records(next) || batch.first().is_some_and(records);
+            keys += 1 + usize::from(next.change.audit().is_some());
             bytes += next.bytes();
-            let fits = batch.len() < self.count && bytes <= self.bytes && !alone;
+            let fits = keys <= self.count && bytes <= self.bytes;
             if !batch.is_empty() && (!fits || names.contains(next.change.name())) {
                 break;
             }
@@ -120,13 +118,13 @@ impl Marks {
     }
 
     /// One transaction. It takes effect only if the keys of `guards` and each mark are as this owner knows
-    /// them; otherwise it reads them.
+    /// them; otherwise it reads them. `audit` is the number of its first entry in the audit trail.
     pub(super) fn transaction(
         &self,
         keys: &Keys,
         guards: (Vec<Compare>, Vec<TxnOp>),
         batch: &[Pending],
-        audit: u64,
+        mut audit: u64,
     ) -> Txn {
         let (mut when, mut otherwise) = guards;
         let mut then = Vec::new();
@@ -143,6 +141,7 @@ impl Marks {
             }
             if let Some(record) = pending.record() {
                 let key = keys.audit(audit);
+                audit += 1;
                 when.push(Compare::create_revision(key.clone(), CompareOp::Equal, 0));
                 then.push(TxnOp::put(key.clone(), record, None));
                 otherwise.push(TxnOp::get(key, None));
@@ -214,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_takes_what_fits_each_mark_once_and_a_reset_alone() {
+    fn a_transaction_takes_what_fits_and_each_mark_once() {
         let many = (0..300).map(|n| raise(&n.to_string(), 1)).collect();
         assert_eq!(sizes(&Bounds::USUAL, many), [126, 126, 48]);
         assert_eq!(
@@ -222,7 +221,9 @@ mod tests {
             [2, 1]
         );
         let mixed = vec![raise("a", 1), reset("b"), raise("c", 1), raise("d", 1)];
-        assert_eq!(sizes(&Bounds::USUAL, mixed), [1, 1, 2]);
+        assert_eq!(sizes(&Bounds::USUAL, mixed), [4]);
+        let resets = (0..100).map(|n| reset(&n.to_string())).collect();
+        assert_eq!(sizes(&Bounds::USUAL, resets), [63, 37]);
         let long = "x".repeat(120_000);
         let long = (0..5).map(|n| raise(&format!("{long}{n}"), 1)).collect();
         assert_eq!(sizes(&Bounds::USUAL, long), [2, 2, 1]);
