@@ -17,8 +17,9 @@ mod seat;
 use std::fmt;
 
 pub use self::act::{Act, Test};
+pub use self::purpose::Offer;
 pub(crate) use self::purpose::Purpose;
-pub use self::seat::{Around, Offer, Own, Plan, Seat, Standing};
+pub use self::seat::{Own, Plan, Seat, Standing};
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Revision;
 
@@ -71,4 +72,19 @@ pub struct View {
     pub others: Vec<GateId>,
     /// Whether this gate uses it.
     pub is_user: bool,
+}
+
+/// What a plan needs besides the view.
+#[derive(Clone, Copy)]
+pub struct Around<'a> {
+    /// This gate.
+    pub me: GateId,
+    /// The floor that counts for the resource.
+    pub floor: Option<Token>,
+    /// A run that has recorded no uses may still write, so no mark may change.
+    pub is_held: bool,
+    /// Whether a gate is known to be retired.
+    pub is_retired: &'a dyn Fn(GateId) -> bool,
+    /// Whether a gate is retired, and none of its writes to this resource can take effect any more.
+    pub is_settled: &'a dyn Fn(GateId) -> bool,
 }

@@ -3,10 +3,19 @@
 //! A gate that only refuses a request must leave no use: after its crash, the next holder would wait for it. So the
 //! first attempt records a use only where the store can tell that the token passes. If it can't tell, the answer does.
 
-use super::{Act, Around, Level, Offer, Test, Want};
+use super::{Act, Around, Level, Test, Want};
 use crate::base::{Token, TokenFormat};
 use crate::decide::fence::Claim;
 use crate::decide::owner::Revision;
+
+/// A token that a join may make the mark at once, if it is higher and no other gate is involved.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Offer {
+    /// The token.
+    pub level: Level,
+    /// By how much it may raise the mark at most.
+    pub max_step: Option<u64>,
+}
 
 /// What a request presents for the resource.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

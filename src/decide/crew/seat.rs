@@ -3,18 +3,9 @@
 //! A plan rests on the latest [`View`], which may be old. So each write is guarded by tests of all that it rests
 //! on, and each answer brings a new view.
 
-use super::{Act, GateId, Level, Purpose, Test, View, Want};
+use super::{Act, Around, Level, Purpose, Test, View, Want};
 use crate::base::Token;
 use crate::decide::owner::Revision;
-
-/// A token that a join may make the mark at once, if it is higher and no other gate is involved.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct Offer {
-    /// The token.
-    pub level: Level,
-    /// By how much it may raise the mark at most.
-    pub max_step: Option<u64>,
-}
 
 /// A change that began at this gate.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -34,21 +25,6 @@ pub struct Standing {
     pub mark: Option<Level>,
     /// What has kept the gate from joining.
     pub want: Option<Want>,
-}
-
-/// What a plan needs besides the view.
-#[derive(Clone, Copy)]
-pub struct Around<'a> {
-    /// This gate.
-    pub me: GateId,
-    /// The floor that counts for the resource.
-    pub floor: Option<Token>,
-    /// A run that has recorded no uses may still write, so no mark may change.
-    pub is_held: bool,
-    /// Whether a gate is known to be retired.
-    pub is_retired: &'a dyn Fn(GateId) -> bool,
-    /// Whether a gate is retired, and none of its writes to this resource can take effect any more.
-    pub is_settled: &'a dyn Fn(GateId) -> bool,
 }
 
 /// What to do next.

@@ -340,7 +340,9 @@ impl<'k> Admission<'k, '_> {
             let came_at = *self.came_at.get_or_insert_with(Instant::now);
             let refused = locked.iter_mut().find_map(|(slot, _, index, ..)| {
                 let active = slot.as_deref_mut().expect("opened above");
-                active.refuse_by_reading(&self.asks[*index], *index, came_at)
+                let refused = active.reading?.refusal(&self.asks[*index], *index, came_at)?;
+                active.refused += 1;
+                Some(refused)
             });
             if let Some(refused) = refused {
                 locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));

@@ -3,7 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use super::active::ActiveFence;
 use super::{Ask, Refused};
 use crate::base::{Token, TokenFormat};
 
@@ -28,7 +27,8 @@ impl Reading {
         }
     }
 
-    fn refusal(&self, ask: &Ask<'_>, index: usize, came_at: Instant) -> Option<Refused> {
+    /// Why it refuses ask number `index` of a request that has come at this moment.
+    pub(super) fn refusal(&self, ask: &Ask<'_>, index: usize, came_at: Instant) -> Option<Refused> {
         let refused = ask.refusal(index, self.highest)?;
         let life = match refused {
             // Any raise at another gate can bring the token within reach.
@@ -36,19 +36,5 @@ impl Reading {
             _ => Reading::LIFE,
         };
         (self.format.same_kind(ask.format) && came_at <= self.asked_at + life).then_some(refused)
-    }
-}
-
-impl ActiveFence {
-    /// Why a fence that is away refuses ask number `index` of a request that has come at this moment.
-    pub(super) fn refuse_by_reading(
-        &mut self,
-        ask: &Ask<'_>,
-        index: usize,
-        came_at: Instant,
-    ) -> Option<Refused> {
-        let refused = self.reading?.refusal(ask, index, came_at)?;
-        self.refused += 1;
-        Some(refused)
     }
 }

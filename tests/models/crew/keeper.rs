@@ -44,8 +44,8 @@ impl World {
             }
             return;
         }
+        let floor = self.floor_at(state, gate);
         let own = &mut state.gates[gate];
-        let floor = own.floor.filter(|_| !self.breaks(Mutant::IgnoresTheFloor));
         let places = own.places.iter_mut().zip(request.claims);
         let parties = places.filter_map(|(place, claim)| {
             Some(Party {
@@ -72,6 +72,12 @@ impl World {
             Arrival::Waits { .. } => {}
             _ => state.flights[at].phase = Phase::Ended,
         }
+    }
+
+    fn floor_at(&self, state: &State, gate: usize) -> Option<Token> {
+        state.gates[gate]
+            .floor
+            .filter(|_| !self.breaks(Mutant::IgnoresTheFloor))
     }
 
     /// An admitted request goes to the backend.
@@ -247,7 +253,7 @@ impl World {
             Some(_) if has_wanted && self.breaks(Mutant::DropsItsOwnWant) => {}
             Some(want) => self.follow(state, gate, resource, want, has_wanted),
             None if standing.is_joined || self.breaks(Mutant::RefusesOnlyWithAUse) => {}
-            None => self.refuse_by_reading(state, gate, resource, mark.or(state.gates[gate].floor)),
+            None => self.refuse_by_reading(state, gate, resource, mark.or(self.floor_at(state, gate))),
         }
     }
 

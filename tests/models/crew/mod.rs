@@ -258,11 +258,8 @@ fn a_forgotten_mark_that_lets_a_lower_token_in_is_found() {
             (Mutant::NoTestOfTheFloors, Rule::MarksRise),
             (Mutant::ForgetsWithoutFloor, Rule::MarksRise),
             (Mutant::ForgetsInUse, Rule::AdmitsTheMark),
+            (Mutant::IgnoresTheFloor, Rule::Finishes),
         ],
-    );
-    must_find(
-        &worlds::forgetting_in_use(),
-        &[(Mutant::IgnoresTheFloor, Rule::Finishes)],
     );
     let marked = World {
         marks: vec![Some(1)],

@@ -210,13 +210,6 @@ pub fn forgetting() -> World {
     }
 }
 
-/// The same, but a write without a token makes the lower token's gate join.
-pub fn forgetting_in_use() -> World {
-    let mut world = forgetting();
-    world.requests.push(write_without_token(0, false));
-    world
-}
-
 /// The gates follow a run that has recorded no uses. Announcements come late.
 pub fn held() -> World {
     World {
@@ -271,7 +264,6 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("two resources", two_resources()),
         ("forgetting", forgetting()),
         ("forgetting without offers", without_offers(forgetting())),
-        ("forgetting in use", forgetting_in_use()),
         ("held", held()),
         ("lift", lift()),
         ("three gates and two resources", three_gates_and_two_resources()),

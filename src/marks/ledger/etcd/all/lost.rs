@@ -3,16 +3,14 @@
 //!
 //! A mark is written only by a gate that knows all these keys: its transaction compares their revisions.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
 use std::time::Instant;
 
 use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
 
-use super::membership::Membership;
+use super::membership::{LostCase, LostId, Membership};
 use super::values::{LOST, LostValue, none_newer};
-use crate::decide::crew::GateId;
 use crate::decide::proof::{
     Agreement, Case, Finding, LOST_RESOURCES_MAX, NameId, Session, Sighting, Stored, Wait,
 };
@@ -20,18 +18,6 @@ use crate::marks::ledger::KeeperHandle;
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::cluster::ranges_read;
 use crate::marks::ledger::etcd::values::{FORMAT_ALL, Keys};
-
-/// The gate of a lost session, and its number there.
-pub(super) type LostId = (GateId, u64);
-
-pub(super) type LostCases = HashMap<LostId, LostCase>;
-
-/// What this gate knows of a lost session.
-#[derive(Clone)]
-pub(super) struct LostCase {
-    pub case: Arc<Case>,
-    pub agreement: Agreement,
-}
 
 impl LostValue {
     pub(super) fn new(session: Session, resources: &[NameId]) -> LostValue {

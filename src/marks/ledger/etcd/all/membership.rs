@@ -8,11 +8,10 @@ use std::time::Instant;
 use tokio::sync::{Notify, Semaphore};
 
 use super::link::CrewState;
-use super::lost::LostCases;
 use super::roster::{Gate, Roster};
 use super::values::{LostValue, State};
 use crate::decide::crew::GateId;
-use crate::decide::proof::Wait;
+use crate::decide::proof::{Agreement, Case, Wait};
 use crate::decide::rules::Forgetting;
 use crate::marks::ledger::KeeperHandle;
 use crate::marks::ledger::etcd::cluster::Cluster;
@@ -26,7 +25,7 @@ pub(super) struct Membership {
     pub roster: RefCell<Roster>,
     pub keeper: RefCell<Option<Weak<dyn KeeperHandle>>>,
     /// This gate's cases for the lost sessions in the roster.
-    pub lost_cases: RefCell<LostCases>,
+    pub lost_cases: RefCell<HashMap<LostId, LostCase>>,
     /// This gate's lost sessions that the others are to look for, by their numbers.
     pub own_lost: RefCell<HashMap<u64, LostValue>>,
     pub forgetting: RefCell<Arc<Forgetting>>,
@@ -38,6 +37,16 @@ pub(super) struct Membership {
     pub wake_writer: Notify,
     /// Limits the transactions beside the writer's.
     pub room: Semaphore,
+}
+
+/// The gate of a lost session, and its number there.
+pub(super) type LostId = (GateId, u64);
+
+/// What this gate knows of a lost session.
+#[derive(Clone)]
+pub(super) struct LostCase {
+    pub case: Arc<Case>,
+    pub agreement: Agreement,
 }
 
 impl Membership {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use etcd_client::{Txn, TxnOp};
 use tokio::time::sleep;
 
-use super::lost::{LostId, open_cases};
-use super::membership::Membership;
+use super::lost::open_cases;
+use super::membership::{LostId, Membership};
 use super::values::{LostValue, revision_is};
 use crate::decide::proof::{Case, Finding, Sighting, Update};
 use crate::marks::ledger::KeeperHandle;
