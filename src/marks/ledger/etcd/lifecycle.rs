@@ -18,11 +18,11 @@ use super::one::marker::MarkerWriter;
 use super::one::sessions;
 use super::one::writer::Writer;
 use super::pages::all_marks;
-use super::pause::Pause;
 use super::standby::{LookError, Seen, look};
 use super::tenure::{Renewal, Tenure};
 use super::values::Keys;
 use super::{EtcdLedger, Event, OpenError, Recorder, Role, Status, version};
+use crate::base::pause::Pause;
 use crate::decide::owner::Turn;
 use crate::marks::ledger::{Found, NamedMarks};
 

@@ -19,7 +19,6 @@ mod lifecycle;
 mod memos;
 mod one;
 mod pages;
-mod pause;
 mod probe;
 mod settings;
 mod space;

@@ -14,9 +14,9 @@ use etcd_client::{Client, GetOptions, GetResponse, KeyValue, SortOrder, SortTarg
 use super::OpenError;
 use super::cluster::{Answer, Cluster};
 use super::failure::Failure;
-use super::pause::Pause;
 use super::settings::DEADLINE;
 use super::values::{self, Keys, after_all_that_start_with};
+use crate::base::pause::Pause;
 use crate::marks::ledger::{AuditEntry, Mark, NamedMarks};
 
 /// The keys from `start` to `end`, in pages.

@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 use super::cluster::Cluster;
 use super::failure::Failure;
 use super::leases::keep_alive;
-use super::pause::Pause;
 use super::settings::DEADLINE;
 use crate::base::clock::boot_now;
+use crate::base::pause::Pause;
 use crate::base::{Clock, Moment};
 use crate::decide::owner::{Overlap, Revision, Turn, Validity};
 

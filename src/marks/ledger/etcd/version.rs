@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::cluster::Cluster;
 use super::failure::Failure;
-use super::pause::Pause;
 use super::settings::DEADLINE;
+use crate::base::pause::Pause;
 
 /// Asks a member for its version until it answers, and warns if that version has the fault.
 pub(super) async fn check(cluster: Arc<Cluster>, at: usize) {

@@ -9,12 +9,12 @@ use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp, TxnResponse};
 
 use crate::base::Moment;
 use crate::base::clock::{boot_now, wall_ms};
+use crate::base::pause::Pause;
 use crate::decide::owner::{Marker, Overlap, Revision, Validity, take_over};
 use crate::locks::random_id;
 use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read};
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::leases::{Leases, revoke};
-use crate::marks::ledger::etcd::pause::Pause;
 use crate::marks::ledger::etcd::standby::{Seen, unchanged};
 use crate::marks::ledger::etcd::tenure::{Lease, Tenure};
 use crate::marks::ledger::etcd::values::{self, IdentityValue, MarkerValue, OwnerValue};

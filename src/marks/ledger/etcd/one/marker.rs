@@ -7,12 +7,12 @@ use std::time::Duration;
 use etcd_client::{Compare, CompareOp, DeleteOptions, Txn, TxnOp, TxnResponse};
 
 use crate::base::clock::wall_ms;
+use crate::base::pause::Pause;
 use crate::decide::owner::{Marker, at_the_end, settled_in};
 use crate::marks::ledger::StoreError;
 use crate::marks::ledger::etcd::cluster::{Cluster, keys_read};
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::leases::revoke;
-use crate::marks::ledger::etcd::pause::Pause;
 use crate::marks::ledger::etcd::settings::DEADLINE;
 use crate::marks::ledger::etcd::tenure::Tenure;
 use crate::marks::ledger::etcd::values::{self, MarkerValue};

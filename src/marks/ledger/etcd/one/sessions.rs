@@ -16,12 +16,12 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use crate::base::pause::Pause;
 use crate::decide::proof::{Leftovers, Reach, Session, SessionRecord};
 use crate::marks::ledger::etcd::cluster::Cluster;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::jobs::Caller;
 use crate::marks::ledger::etcd::pages::all_below;
-use crate::marks::ledger::etcd::pause::Pause;
 use crate::marks::ledger::etcd::tenure::Tenure;
 use crate::marks::ledger::etcd::values::{after_all_that_start_with, read_session, write_session};
 use crate::marks::ledger::{Done, Sessions, StoreError};

@@ -13,6 +13,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::batch::{Bounds, Marks, held};
 use super::marker::MarkerWriter;
+use crate::base::pause::Pause;
 use crate::decide::owner::{Revision, StoredMark, Verdict, judge};
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read};
@@ -20,7 +21,6 @@ use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::{HeldFloors, Step};
 use crate::marks::ledger::etcd::jobs::{Job, Pending, WriterExit, over, read_aside};
 use crate::marks::ledger::etcd::pages::{ReadError, all_marks, next_audit};
-use crate::marks::ledger::etcd::pause::Pause;
 use crate::marks::ledger::etcd::tenure::Tenure;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX};
 use crate::marks::ledger::{FloorChange, Floors, NamedMarks, StoreError};

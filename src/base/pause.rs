@@ -1,20 +1,19 @@
 //! Growing, random pauses between attempts. They keep one instance from sending requests without end, and
-//! they spread the requests of many instances that have lost etcd at the same time.
+//! they spread the requests of many instances that have lost a server at the same time.
 
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
-
-use super::values::random_number;
 
 /// Pauses that double each time, up to a bound.
 #[derive(Debug)]
-pub(super) struct Pause {
+pub(crate) struct Pause {
     first: Duration,
     most: Duration,
     next: Duration,
 }
 
 impl Pause {
-    pub(super) fn new(first: Duration, most: Duration) -> Pause {
+    pub(crate) fn new(first: Duration, most: Duration) -> Pause {
         Pause {
             first,
             most,
@@ -23,20 +22,21 @@ impl Pause {
     }
 
     /// Begins again with the first pause.
-    pub(super) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self) {
         self.next = self.first;
     }
 
     /// The next pause: a random time between half of its base and one and a half of it.
-    pub(super) fn next(&mut self) -> Duration {
+    pub(crate) fn next(&mut self) -> Duration {
         let pause = self.next;
         self.next = (pause * 2).min(self.most);
         Pause::jittered(pause)
     }
 
     /// A random time between half of `wait` and one and a half of it.
-    pub(super) fn jittered(wait: Duration) -> Duration {
-        let part = random_number() % 1000;
+    pub(crate) fn jittered(wait: Duration) -> Duration {
+        // Each `RandomState` has other keys, which come from the system.
+        let part = RandomState::new().hash_one(wait) % 1000;
         wait / 2 + wait * u32::try_from(part).expect("less than 1000") / 1000
     }
 }
