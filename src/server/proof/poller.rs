@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::{Id, JoinSet};
 
+use crate::base::pause::Pause;
 use crate::decide::proof::{Case, Finding, Wait};
 use crate::gate::{AnyGate, PROOF_MAX};
 use crate::marks::keeper::Keeper;
@@ -27,6 +28,8 @@ struct Round {
     /// When the last look at all cases has ended.
     looked_at: Instant,
     pause: Duration,
+    /// The pause with jitter, because all gates look at the same sessions.
+    wait: Duration,
     /// Something has changed since the last look began, for example a client has brought a login.
     is_hurried: bool,
     /// The findings that the log has already.
@@ -72,7 +75,7 @@ impl Poller {
                 continue;
             }
             if cases.iter().any(|case| case.finding().is_none()) {
-                round.pause = Duration::ZERO;
+                (round.pause, round.wait) = (Duration::ZERO, Duration::ZERO);
             }
             round.is_hurried &= !is_of_all;
             round.look = Some(Look {
@@ -129,6 +132,7 @@ impl Round {
             look: None,
             looked_at: Instant::now(),
             pause: Duration::ZERO,
+            wait: Duration::ZERO,
             is_hurried: false,
             logged: Vec::new(),
         }
@@ -136,8 +140,8 @@ impl Round {
 
     fn due(&self) -> Instant {
         match self.is_hurried {
-            true => self.looked_at + self.pause.min(HURRIED_PAUSE),
-            false => self.looked_at + self.pause,
+            true => self.looked_at + self.wait.min(HURRIED_PAUSE),
+            false => self.looked_at + self.wait,
         }
     }
 
@@ -147,6 +151,7 @@ impl Round {
             true => (self.pause * 2).clamp(PAUSE_MIN, ALIVE_PAUSE_MAX),
             false => (self.pause * 2).clamp(HURRIED_PAUSE, PAUSE_MAX),
         };
+        self.wait = Pause::jittered(self.pause);
         if is_of_all {
             self.looked_at = Instant::now();
         }

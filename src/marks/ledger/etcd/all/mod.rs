@@ -6,6 +6,7 @@
 //! `settling.rs` with waits that are over, `forgetting.rs` with idle marks, and `news.rs` with the marks of other gates.
 
 mod acts;
+mod batch;
 mod entering;
 mod forgetting;
 mod heartbeat;

@@ -11,6 +11,7 @@ use super::acts::Subject;
 use super::lost;
 use super::membership::Membership;
 use super::values::{EMPTY, FLOORS, GATE, GateValue, State, TURN, read, revision_is};
+use crate::base::pause::Pause;
 use crate::decide::crew::{Act, Level, Test, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::Wait;
@@ -24,6 +25,7 @@ use crate::marks::ledger::{FloorChange, KeeperHandle, Lift, StoreError};
 /// [`lift`], until it succeeds or the membership is over.
 pub(super) async fn lift_until_done(member: Rc<Membership>, name: Arc<str>, how: Lift) {
     let _room = member.room.acquire().await;
+    let mut pause = Pause::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
     while member.tenure.over().is_none() {
         match lift(&member, &name, &*how).await {
             Ok(lifted) => {
@@ -35,7 +37,7 @@ pub(super) async fn lift_until_done(member: Rc<Membership>, name: Arc<str>, how:
             Err(ReadError::Fatal(error)) => {
                 return tracing::error!(%error, "a holder that is gone can't be shut out");
             }
-            Err(ReadError::Failure(_)) => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(ReadError::Failure(_)) => tokio::time::sleep(pause.next()).await,
         }
     }
 }
@@ -109,8 +111,12 @@ pub(super) async fn report_settled(member: Rc<Membership>, keeper: Arc<dyn Keepe
         Ok(cluster.transact(&change).await?.succeeded())
     };
     let trying = async {
+        while !keeper.is_settled() {
+            tokio::time::sleep(RETRY_PAUSE_MIN).await;
+        }
+        let mut pause = Pause::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
         while !(keeper.is_settled() && record().await.unwrap_or(false)) {
-            tokio::time::sleep(RETRY_PAUSE / 5).await;
+            tokio::time::sleep(pause.next()).await;
         }
     };
     let _late = tokio::time::timeout(settings.owner_ttl + settings.settle_after.get(), trying).await;
@@ -157,4 +163,5 @@ pub(super) async fn reset_floor(member: &Membership, change: &FloorChange) -> Re
 }
 
 const ROUNDS_MAX: usize = 12;
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);

@@ -13,6 +13,7 @@ use serde_json::{Map, Value};
 use super::link::Notes;
 use super::membership::Membership;
 use super::values::{ABOUT, read, revision_is};
+use crate::base::pause::Pause;
 use crate::decide::crew::GateId;
 use crate::decide::proof::Wait;
 use crate::marks::ledger::etcd::cluster::Cluster;
@@ -25,11 +26,13 @@ use crate::observe::paced;
 /// Never returns.
 pub(super) async fn run(member: &Membership, notes: &Notes) -> WriterExit {
     let mut settled_gates = HashSet::new();
+    let mut pause = Pause::new(TICK, RETRY_PAUSE_MAX);
     loop {
-        tokio::time::sleep(TICK).await;
+        tokio::time::sleep(pause.next()).await;
         let of_sessions = note_sessions(member, notes).await;
-        if let Err(error) = of_sessions.and(note_gates(member, &mut settled_gates).await) {
-            paced!(debug, %error, "what has settled can't be recorded now");
+        match of_sessions.and(note_gates(member, &mut settled_gates).await) {
+            Ok(()) => pause.reset(),
+            Err(error) => paced!(debug, %error, "what has settled can't be recorded now"),
         }
     }
 }
@@ -94,3 +97,4 @@ async fn write(cluster: &Cluster, key: String, has_settled: bool) -> Result<(), 
 
 const SETTLED: &str = "settled";
 const TICK: Duration = Duration::from_millis(250);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);

@@ -9,12 +9,12 @@ use tokio::time::sleep;
 use super::lost::open_cases;
 use super::membership::{LostId, Membership};
 use super::values::{LostValue, revision_is};
+use crate::base::pause::Pause;
 use crate::decide::proof::{Case, Finding, Sighting, Update};
 use crate::marks::ledger::KeeperHandle;
 use crate::marks::ledger::etcd::cluster::Answer;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::jobs::WriterExit;
-use crate::marks::ledger::etcd::pause::Pause;
 use crate::marks::ledger::etcd::values::json;
 
 /// Never returns.

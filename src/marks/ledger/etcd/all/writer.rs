@@ -12,6 +12,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::acts::{self, Subject};
+use super::batch::Batch;
 use super::entering::Entered;
 use super::link::{JoinWaiter, Order};
 use super::membership::Membership;
@@ -22,7 +23,8 @@ use super::turn::{Answers, Missed, RETIRED, Turn};
 use super::unpublished::Unpublished;
 use super::values::{ALIVE, GATE, LostValue, State, TURN, delete_below, mark_of, revision_is};
 use super::{leaves, lost, outside, pending};
-use crate::decide::crew::{Act, Want};
+use crate::base::pause::Pause;
+use crate::decide::crew::Want;
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Session};
 use crate::marks::ledger::StoreError;
@@ -48,32 +50,11 @@ pub(super) struct TransactionWriter {
     erased: Vec<String>,
     /// Work that nobody waits for begins no transaction before this moment.
     lazy_at: Instant,
+    /// It grows while transactions fail.
+    retry: Pause,
     /// How many operations etcd takes side by side. The rest of its limit is for those inside them.
     width: usize,
     on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
-}
-
-/// What one transaction carries.
-#[derive(Default)]
-struct Batch {
-    seats: Vec<(NameId, Vec<Act>)>,
-    leaves: Vec<NameId>,
-    sessions: Vec<(u64, (Session, Caller))>,
-    lost: Unpublished,
-    erased: Vec<String>,
-    /// See [`Subject::lost_at`].
-    lost_at: i64,
-}
-
-impl Batch {
-    fn len(&self) -> usize {
-        self.seats.len() + self.sessions.len() + self.lost.len() + self.erased.len()
-    }
-
-    fn writes(&self) -> bool {
-        self.seats.iter().any(|(_, acts)| !acts.is_empty())
-            || self.len() + self.leaves.len() > self.seats.len()
-    }
 }
 
 impl TransactionWriter {
@@ -98,6 +79,7 @@ impl TransactionWriter {
             lost: Unpublished::default(),
             erased: Vec::new(),
             lazy_at: Instant::now(),
+            retry: Pause::new(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX),
             width: WIDTH_USUAL,
             on_commit,
         }
@@ -277,6 +259,7 @@ impl TransactionWriter {
         };
         match answers {
             Ok(answers) => {
+                self.retry.reset();
                 if writes {
                     (self.on_commit)(started.elapsed());
                     let requests = batch.seats.len() + self.orders.len();
@@ -290,7 +273,7 @@ impl TransactionWriter {
             Err(Missed::Overtaken) => self.put_back(batch),
             Err(Missed::Failure(Failure::Busy)) => {
                 self.put_back(batch);
-                sleep(BUSY_PAUSE).await;
+                sleep(self.retry.next()).await;
             }
             Err(Missed::Failure(Failure::TooManyOperations | Failure::RequestTooLarge))
                 if batch.len() + batch.leaves.len() > ERASED_MIN + 2 =>
@@ -420,7 +403,7 @@ impl TransactionWriter {
         self.erased.extend(batch.erased);
         self.lost.put_back(batch.lost);
         self.record.stored(&Err(error.clone()));
-        self.lazy_at = now + LAZY_PAUSE;
+        self.lazy_at = now + self.retry.next();
         self.seats.leaves.put_off(self.lazy_at);
     }
 
@@ -458,7 +441,7 @@ impl TransactionWriter {
                         return Err(failure.told());
                     }
                     Err(Missed::Overtaken) => {}
-                    Err(Missed::Failure(_)) => sleep(BUSY_PAUSE).await,
+                    Err(Missed::Failure(_)) => sleep(self.retry.next()).await,
                 }
             }
         };
@@ -489,6 +472,7 @@ const BYTES_MAX: usize = 1024 * 1024;
 /// So many records of sessions can go also with a full transaction.
 const ERASED_MIN: usize = 4;
 const LAZY_PAUSE: Duration = Duration::from_millis(500);
-const BUSY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The longest time that a stop waits for an etcd that doesn't answer.
 const RESIGN_MAX: Duration = Duration::from_secs(5);
