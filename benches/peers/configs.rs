@@ -35,7 +35,7 @@ listeners:
     )
 }
 
-const HTTP_RULES: &str = "    rules:
+pub const HTTP_RULES: &str = "    rules:
       - { name: r, match: { path: '/{name}' }, resource: '{name}', token: { header: Fencing-Token } }
 ";
 

@@ -18,6 +18,7 @@
 //! - `FENCEGATE_TRIAL=1` gives the cases `gates-` short waits and little load. That shows only that they work.
 //! - The README has the variables of the cases `orders-` and `steady`.
 
+mod accounts;
 mod configs;
 mod cores;
 mod counts;

@@ -10,10 +10,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
-use mysql_async::prelude::Queryable;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt};
 
-use crate::configs::PASSWORD;
+use crate::accounts::{ACCOUNTS, Client, Mysql, Postgres, Redis};
 use crate::databases::{server_folder, start_mariadb, start_postgres};
 use crate::options::is_selected;
 use crate::process::{Process, free_port};
@@ -21,25 +19,12 @@ use crate::proxy::{Proxy, Setup};
 use crate::redis::command;
 use crate::table::{Table, in_turns};
 
-const POSTGRES: &str = "    protocol: postgres
-    rules:
-      - { name: r, scope: transaction, resource: { startup_option: fencegate.resource }, token: { startup_option: fencegate.token } }
-";
-const MYSQL: &str = "    protocol: mysql
-    rules:
-      - { name: r, scope: transaction, resource: { connection_attribute: fencing_resource }, token: { connection_attribute: fencing_token } }
-";
-const REDIS: &str = r#"    protocol: redis
-    rules:
-      - { name: r, scope: transaction, match: { keys: "account:{id}" }, resource: "account/{id}", token: { connection: true } }
-"#;
 const REDIS_SESSIONS: &str = r#"    protocol: redis
     rules:
       - { name: r, match: { keys: "key:{id}" }, resource: "key/{id}", token: { connection: true } }
 "#;
 
 const CLIENTS: u64 = 16;
-const ACCOUNTS: u64 = 8 * CLIENTS;
 const TURN: Duration = Duration::from_secs(3);
 /// The pipelines of a turn.
 const PIPELINES: usize = 200;
@@ -48,13 +33,13 @@ pub fn measure(table: &mut Table) {
     if is_selected("transactions-postgres") {
         let (port, folder) = (free_port(), server_folder());
         let server = start_postgres(port, folder.path(), "scram-sha-256");
-        compare::<Postgres>(table, "transactions-postgres", Setup::tcp(port, POSTGRES));
+        compare::<Postgres>(table, "transactions-postgres", port);
         server.stop();
     }
     if is_selected("transactions-mysql") {
         let (port, folder) = (free_port(), server_folder());
         let _server = start_mariadb(port, folder.path());
-        compare::<Mysql>(table, "transactions-mysql", Setup::tcp(port, MYSQL));
+        compare::<Mysql>(table, "transactions-mysql", port);
     }
     if is_selected("transactions-redis") {
         let (port, folder) = (free_port(), server_folder());
@@ -62,7 +47,7 @@ pub fn measure(table: &mut Table) {
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
         command.args(["--appendonly", "yes", "--appendfsync", "always"]);
         let _server = Process::listening(command.current_dir(&folder), port);
-        compare::<Redis>(table, "transactions-redis", Setup::tcp(port, REDIS));
+        compare::<Redis>(table, "transactions-redis", port);
     }
     for len in [16, 100] {
         let case = format!("pipeline-new-resources-{len}");
@@ -72,23 +57,15 @@ pub fn measure(table: &mut Table) {
     }
 }
 
-/// One connection of a pool.
-trait Client {
-    async fn connect(port: u16, is_fenced: bool) -> Self;
-    async fn create_accounts(&mut self);
-    /// Adds 1 to the account in one transaction.
-    async fn deposit(&mut self, account: u64, token: u64) -> Result<(), String>;
-}
-
-fn compare<C: Client>(table: &mut Table, case: &str, setup: Setup) {
-    let proxies = setup.start_all(&["haproxy"]);
+fn compare<C: Client>(table: &mut Table, case: &str, port: u16) {
+    let proxies = Setup::tcp(port, C::LISTENER).start_all(&["haproxy"]);
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .unwrap();
     let tokens = Cell::new(1);
     runtime.block_on(async {
-        C::connect(setup.backend, false).await.create_accounts().await;
+        C::connect(port, false).await.create_accounts().await;
         for proxy in &proxies {
             // An account's first mark is not measured.
             load::<C>(proxy, &tokens, TURN / 6).await;
@@ -132,106 +109,6 @@ async fn load<C: Client>(proxy: &Proxy, tokens: &Cell<u64>, time: Duration) -> f
     });
     join_all(workers).await;
     (tokens.get() - first_token) as f64 / start.elapsed().as_secs_f64()
-}
-
-fn accounts_sql() -> String {
-    let rows: Vec<_> = (0..ACCOUNTS).map(|id| format!("({id}, 0)")).collect();
-    let table = "CREATE TABLE accounts (id int PRIMARY KEY, balance bigint)";
-    format!("{table}; INSERT INTO accounts VALUES {}", rows.join(", "))
-}
-
-/// The statements of one transaction. Each waits for the answer to the one before, as in an ORM.
-fn statements(presenting: String, account: u64) -> [String; 4] {
-    let update = format!("UPDATE accounts SET balance = balance + 1 WHERE id = {account}");
-    ["BEGIN".into(), presenting, update, "COMMIT".into()]
-}
-
-struct Postgres(tokio_postgres::Client);
-
-impl Client for Postgres {
-    async fn connect(port: u16, _: bool) -> Self {
-        let url = format!("postgres://me:{PASSWORD}@127.0.0.1:{port}/postgres");
-        let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls)
-            .await
-            .unwrap();
-        tokio::spawn(connection);
-        Postgres(client)
-    }
-
-    async fn create_accounts(&mut self) {
-        self.0.batch_execute(&accounts_sql()).await.unwrap();
-    }
-
-    async fn deposit(&mut self, account: u64, token: u64) -> Result<(), String> {
-        let presenting = format!(
-            "SELECT set_config('fencegate.resource', 'account/{account}', true), set_config('fencegate.token', '{token}', true)"
-        );
-        for sql in statements(presenting, account) {
-            self.0
-                .batch_execute(&sql)
-                .await
-                .map_err(|error| format!("{error:?}"))?;
-        }
-        Ok(())
-    }
-}
-
-struct Mysql(mysql_async::Conn);
-
-impl Client for Mysql {
-    async fn connect(port: u16, _: bool) -> Self {
-        // With these options the driver asks the server nothing.
-        let options = "prefer_socket=false&max_allowed_packet=1000000&wait_timeout=600";
-        let url = format!("mysql://me:{PASSWORD}@127.0.0.1:{port}/app?{options}");
-        Mysql(mysql_async::Conn::from_url(url).await.unwrap())
-    }
-
-    async fn create_accounts(&mut self) {
-        for sql in accounts_sql().split(';') {
-            self.0.query_drop(sql).await.unwrap();
-        }
-    }
-
-    async fn deposit(&mut self, account: u64, token: u64) -> Result<(), String> {
-        let presenting = format!("SET @fencing_resource = 'account/{account}', @fencing_token = '{token}'");
-        for sql in statements(presenting, account) {
-            self.0.query_drop(sql).await.map_err(|error| error.to_string())?;
-        }
-        Ok(())
-    }
-}
-
-/// It sends a transaction in one piece, as redis-py and ioredis do.
-struct Redis {
-    stream: tokio::io::BufReader<tokio::net::TcpStream>,
-    is_fenced: bool,
-}
-
-impl Client for Redis {
-    async fn connect(port: u16, is_fenced: bool) -> Self {
-        let stream = tokio::net::TcpStream::connect(("127.0.0.1", port)).await.unwrap();
-        stream.set_nodelay(true).unwrap();
-        let stream = tokio::io::BufReader::new(stream);
-        Redis { stream, is_fenced }
-    }
-
-    async fn create_accounts(&mut self) {}
-
-    async fn deposit(&mut self, account: u64, token: u64) -> Result<(), String> {
-        let fence = self.is_fenced.then(|| command(&format!("FENCE {token}")));
-        let change = command(&format!("INCR account:{account}"));
-        let request = command("MULTI") + &fence.unwrap_or_default() + &change + &command("EXEC");
-        self.stream.write_all(request.as_bytes()).await.unwrap();
-        // The new balance is the last line of the replies.
-        let mut line = String::new();
-        while !line.starts_with(':') {
-            line.clear();
-            if self.stream.read_line(&mut line).await.unwrap() == 0 || line.starts_with('-') {
-                return Err(line);
-            }
-        }
-        Ok(())
-    }
 }
 
 /// One client with one token sends each pipeline twice. The first time, each of its keys is a new resource.

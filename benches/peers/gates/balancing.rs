@@ -69,7 +69,7 @@ pub fn rolling_restart(sheet: &mut Sheet) {
     }
 }
 
-fn roll_under_load(plan: &Plan<'_>) -> Tally {
+fn roll_under_load(plan: &Plan) -> Tally {
     let mut gates = plan.start(3);
     let (port, is_over) = (free_port(), AtomicBool::new(false));
     let _haproxy = haproxy(port, &gates);

@@ -11,7 +11,7 @@ use crate::options::cache;
 use crate::process::{Process, free_port, wait_until};
 
 pub struct Etcd {
-    port: u16,
+    pub port: u16,
     pub process: Process,
     _folder: TempDir,
 }

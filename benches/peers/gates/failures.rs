@@ -88,7 +88,7 @@ fn wait_shortly<T>(threads: &[ScopedJoinHandle<'_, T>]) {
 
 /// Kills the first gate. Returns the seconds until the first write of a present holder, of the new holder of a resource
 /// that this gate has left, and of the new holder of a resource that it was using.
-fn kill(plan: &Plan<'_>) -> [Outcome; 3] {
+fn kill(plan: &Plan) -> [Outcome; 3] {
     let stage = STAGE.lock();
     let mut gates = plan.start(match plan.mode {
         Mode::All => 3,
@@ -144,7 +144,7 @@ fn kill(plan: &Plan<'_>) -> [Outcome; 3] {
 }
 
 /// The first gate loses an answer. Returns the seconds from this write to the first one of a new holder at gate `at`.
-fn lose(plan: &Plan<'_>, at: usize) -> Outcome {
+fn lose(plan: &Plan, at: usize) -> Outcome {
     let stage = STAGE.lock();
     let gates = plan.start(if plan.mode == Mode::All { 3 } else { 1 });
     let (mut old, mut new) = (gates[0].holder("used", 1), gates[at].holder("used", 2));

@@ -41,9 +41,10 @@ impl Mode {
 
 /// The settings that the gates of a fleet share.
 #[derive(Clone)]
-pub struct Plan<'a> {
+pub struct Plan {
     pub mode: Mode,
-    pub etcd: &'a Etcd,
+    /// The port at which the gates reach etcd.
+    pub etcd: u16,
     pub prefix: String,
     pub store: Store,
     /// The protocol and the rules.
@@ -52,14 +53,14 @@ pub struct Plan<'a> {
     pub cores: String,
 }
 
-impl<'a> Plan<'a> {
+impl Plan {
     /// The present build on all cores, with a new prefix.
-    pub fn new(mode: Mode, etcd: &'a Etcd, store: Store) -> Self {
+    pub fn new(mode: Mode, etcd: &Etcd, store: Store) -> Self {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         Plan {
             mode,
-            etcd,
+            etcd: etcd.port,
             prefix: format!("/{number}-{}-{:?}/", mode.name(), store.protocol),
             store,
             listener: store.protocol.listener(),
@@ -104,7 +105,7 @@ impl<'a> Plan<'a> {
             true => (", owner_ttl: 6s", ", settle_after: 12s"),
             false => ("", ""),
         };
-        let (url, prefix) = (self.etcd.url(), &self.prefix);
+        let (url, prefix) = (format!("http://127.0.0.1:{}", self.etcd), &self.prefix);
         let etcd = format!("kind: etcd, endpoints: ['{url}'], prefix: '{prefix}'{owner_ttl}");
         let marks = match self.mode {
             Mode::All => format!("{etcd}, active: all"),

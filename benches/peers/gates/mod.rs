@@ -4,6 +4,7 @@
 //! The gates have default settings. A measurement that fails prints why, and the others go on.
 
 mod balancing;
+mod distance;
 mod etcd;
 mod failures;
 mod fleet;
@@ -12,6 +13,7 @@ mod operations;
 mod orders;
 mod raises;
 mod requests;
+mod round_trips;
 mod sheet;
 mod start;
 mod stores;
@@ -29,7 +31,7 @@ use sheet::{Sheet, attempt};
 /// The names of a group's cases, and the function that measures the selected ones.
 type Group = (&'static [&'static str], fn(&mut Sheet));
 
-const GROUPS: [Group; 15] = [
+const GROUPS: [Group; 19] = [
     (&["gates-round-robin"], balancing::round_robin),
     (&[failures::KILL, failures::LOST], failures::measure),
     (&["gates-rolling"], balancing::rolling_restart),
@@ -44,6 +46,10 @@ const GROUPS: [Group; 15] = [
     (&["orders-revisions"], orders::pipelines::revisions),
     (&["orders-saturated"], orders::growth::saturated),
     (&["orders-memory"], orders::growth::memory),
+    (&["round-trips-redis"], round_trips::redis),
+    (&["round-trips-postgres"], round_trips::postgres),
+    (&["round-trips-mysql"], round_trips::mysql),
+    (&["round-trips-http"], round_trips::http),
     (&["steady"], orders::growth::steady),
 ];
 

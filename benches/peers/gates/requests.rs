@@ -95,7 +95,7 @@ struct Load {
 }
 
 impl Load {
-    fn new(plan: &Plan<'_>) -> Load {
+    fn new(plan: &Plan) -> Load {
         let gate = plan.start(1).remove(0);
         let mut holder = gate.holder("r", 34);
         holder.must_write();

@@ -39,7 +39,7 @@ pub fn measure(sheet: &mut Sheet) {
     }
 }
 
-fn start(plan: &Plan<'_>, resource: &str) -> [f64; 3] {
+fn start(plan: &Plan, resource: &str) -> [f64; 3] {
     let started = Instant::now();
     let gate = plan.launch(0);
     gate.wait_for("/readyz");

@@ -158,7 +158,7 @@ impl Drop for Servers {
 }
 
 /// Gives each connection to a task of its own. Returns the port.
-fn serve<F>(handle: impl Fn(TcpStream) -> F + Send + 'static) -> u16
+pub fn serve<F>(handle: impl Fn(TcpStream) -> F + Send + 'static) -> u16
 where
     F: Future<Output = io::Result<()>> + Send + 'static,
 {
