@@ -1,5 +1,5 @@
 //! Compares fencegate with other proxies, the peers, and prints a Markdown table. `benches/peers/run` installs
-//! the peers and runs this bench. After that, `cargo bench --bench peers` is enough.
+//! the peers and runs this bench. `cargo bench --bench peers` then runs it with the profile `release`.
 //!
 //! The proxies take turns in front of the same backend. Each proxy runs on the last core, and the clients and
 //! the backend run on the other cores. Most cases measure the processor time of the proxy's process, with its
@@ -16,7 +16,7 @@
 //! - `FENCEGATE_TURNS` is the number of turns. The default is 3.
 //! - `FENCEGATE_MARKS` is the number of marks in the cases `list` and `gates-start`. The default is a million.
 //! - `FENCEGATE_TRIAL=1` gives the cases `gates-` short waits and little load. That shows only that they work.
-//! - The README has the variables of the cases `orders-` and `steady`.
+//! - The README has the variables of the cases `orders-`, `round-trips-` and `steady`.
 
 mod accounts;
 mod configs;
