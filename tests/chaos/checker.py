@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from enum import Enum
 from itertools import accumulate
 
-from records import Effect, Order, Outcome, Request, Reset, family_of
+from records import Calm, Effect, Hiccup, Order, Outcome, Request, Reset, family_of
 
 # The stores round their times to milliseconds.
 ROUNDING = 0.002
@@ -23,7 +23,10 @@ class Kind(Enum):
     SHUT_OUT = "newest holder refused as stale"
     STUCK = "no progress"
     CRASH = "gate failed by itself"
-    UNTESTED = "a long run must have some of these"
+    UNTESTED = "the run must have some of these"
+    ABORTED = "the run could not go on, through no fault of the gates"
+    # No violation: the bound holds only while etcd and the stores answer in time.
+    SLOW_MACHINE = "long wait, but etcd or a store was slow without a fault"
     # No violation: the promise holds only for a store that needs less than `settle_after`.
     SLOW_STORE = "late write, but the store took longer than settle_after"
 
@@ -143,6 +146,29 @@ def shut_out(requests: Iterable[Request], marks: Marks) -> Iterator[Finding]:
     for request in stale:
         if all(highest_possible(request, resource) <= request.token for resource in request.resources):
             yield Finding(Kind.SHUT_OUT, f"{', '.join(request.resources)}: {request}: {request.detail}")
+
+
+def long_waits(calm: Calm, bound: float) -> Iterator[Finding]:
+    """The resources whose holders have waited for longer than the bound, the longest wait first."""
+    for recovery in sorted(calm.recoveries, key=lambda recovery: -recovery.seconds):
+        if recovery.seconds > bound or not recovery.is_served:
+            is_stuck = longest_quiet(recovery.began, recovery.ended, calm.hiccups) > bound
+            yield Finding(Kind.STUCK if is_stuck else Kind.SLOW_MACHINE, f"after {calm.last_fault}, {recovery}")
+
+
+def has_verdict(calm: Calm, bound: float) -> bool:
+    """False if a holder was never served, and the machine's trouble can explain each such wait."""
+    is_served = all(recovery.is_served for recovery in calm.recoveries)
+    return is_served or any(finding.kind is Kind.STUCK for finding in long_waits(calm, bound))
+
+
+def longest_quiet(began: float, ended: float, hiccups: Iterable[Hiccup]) -> float:
+    """The longest part of this time that has no hiccup. One can cost a gate its lease, so the parts don't add up."""
+    longest, since = 0.0, began
+    for hiccup in sorted(hiccups, key=lambda hiccup: hiccup.began):
+        longest = max(longest, min(hiccup.began, ended) - since)
+        since = max(since, hiccup.ended)
+    return max(longest, ended - since)
 
 
 class _Fence:

@@ -4,25 +4,38 @@ import asyncio
 import base64
 import json
 import re
-from contextlib import suppress
+import sys
+from contextlib import closing, suppress
+from pathlib import Path
+from signal import SIGCONT, SIGKILL, SIGSTOP, Signals
 from typing import Any
 
 from network import Host, Network
 from process import Daemon, Failure, call, insist
-from setting import PREFIX
+from setting import ETCD_PASSWORD, ETCD_USER, PREFIX
 
 PROGRAMS = ["etcd", "etcdctl"]
 QUOTA = 16 << 20
 BALLAST = "x" * (1 << 20)
+# Gates connect to the relay. The member's own port is for the relay and the operator.
+PORT = 2379
+RELAY_PORT = 2479
+ROOT_LOGIN = "root:operator"
 
 
 class Member(Daemon):
+    """Its relay ends and freezes with it, so a gate sees what it would see without one."""
+
     def __init__(self, host: Host, cluster: list[Host]) -> None:
         self.host = host
-        self.url = f"http://{host.address}:2379"
+        self.url = f"http://{host.address}:{PORT}"
+        self.relay_url = f"http://{host.address}:{RELAY_PORT}"
+        relay = [str(Path(__file__).with_name("etcd_relay.py")), str(RELAY_PORT), str(PORT)]
+        self.relay = Daemon(f"{host.name}-relay", host.command(sys.executable, "-B", *relay))
+        self._delays: dict[Host, float] = {}
         options = {
             "name": host.name,
-            "listen-client-urls": self.url,
+            "listen-client-urls": f"http://0.0.0.0:{PORT}",
             "advertise-client-urls": self.url,
             "listen-peer-urls": _peer_url(host),
             "initial-advertise-peer-urls": _peer_url(host),
@@ -31,12 +44,51 @@ class Member(Daemon):
             # A member that was away for long then gets a snapshot, and the log stays small.
             "snapshot-count": 5000,
             "logger": "zap",
+            # The cheapest. The relay makes logins slow, without using the CPU.
+            "bcrypt-cost": 4,
         }
         super().__init__(host.name, host.command("etcd", *(f"--{key}={value}" for key, value in options.items())))
 
+    async def start(self) -> None:
+        await super().start()
+        # After a crash of the member, its relay is still there.
+        if hasattr(self.relay, "process"):
+            await self.relay.end(SIGKILL)
+        await self.relay.start()
+        for gate, seconds in self._delays.items():
+            self.delay(gate, seconds)
+
+    async def end(self, number: Signals) -> bool:
+        has_obeyed = await super().end(number)
+        await self.relay.end(SIGKILL)
+        return has_obeyed
+
+    def tell(self, number: Signals) -> None:
+        super().tell(number)
+        if number in (SIGSTOP, SIGCONT):
+            self.relay.tell(number)
+
+    def delay(self, gate: Host, seconds: float) -> None:
+        """In each direction."""
+        self._delays[gate] = seconds
+        self.relay.say(f"{gate.address} {seconds}")
+
+    async def ping(self) -> None:
+        """A member is healthy if it has no alarm, and a majority answers it."""
+        reader, writer = await asyncio.open_connection(self.host.address, PORT)
+        with closing(writer):
+            writer.write(b"GET /health HTTP/1.0\r\n\r\n")
+            if b'"health":"true"' not in await reader.read():
+                raise Failure(f"{self.name} is not healthy")
+
+    def logins(self) -> int:
+        return self.relay.log.read_text().count(" login of ")
+
 
 class Etcd:
-    def __init__(self, network: Network) -> None:
+    def __init__(self, network: Network, has_logins: bool) -> None:
+        self.has_logins = has_logins
+        self._login: list[str] = []
         hosts = [network.add(f"etcd{number}") for number in (1, 2, 3)]
         self.members = [Member(host, hosts) for host in hosts]
 
@@ -44,6 +96,8 @@ class Etcd:
         for member in self.members:
             await member.start()
         await insist(self._revision)
+        if self.has_logins:
+            await self._demand_logins()
 
     async def leader(self) -> Member:
         """Any member, if there is no leader."""
@@ -103,6 +157,20 @@ class Etcd:
     async def dump(self) -> str:
         return await self._control("get", "--prefix", PREFIX)
 
+    async def _demand_logins(self) -> None:
+        for command in (
+            f"user add {ROOT_LOGIN}",
+            "role add root",
+            "user grant-role root root",
+            f"user add {ETCD_USER}:{ETCD_PASSWORD}",
+            "role add gates",
+            f"role grant-permission gates --prefix readwrite {PREFIX}",
+            f"user grant-role {ETCD_USER} gates",
+            "auth enable",
+        ):
+            await self._control(*command.split(), "--dial-timeout=30s", "--command-timeout=30s")
+        self._login = [f"--user={ROOT_LOGIN}"]
+
     async def _revision(self) -> int:
         return int((await self._ask("get", "nothing"))["header"]["revision"])
 
@@ -111,7 +179,7 @@ class Etcd:
 
     async def _control(self, *words: str, at: Member | None = None, text: str = "") -> str:
         urls = ",".join(member.url for member in ([at] if at else self.members))
-        return await call(["etcdctl", f"--endpoints={urls}", "--command-timeout=3s", *words], text)
+        return await call(["etcdctl", f"--endpoints={urls}", "--command-timeout=3s", *self._login, *words], text)
 
 
 def _peer_url(host: Host) -> str:

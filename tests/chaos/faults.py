@@ -1,31 +1,44 @@
-"""The faults. Several tracks run side by side, each with one fault at a time.
-
-The seed decides each track's faults, their targets and their lengths. It can't decide how the processes interleave.
-"""
+"""The faults, one method for each. `schedule` says when they come."""
 
 import asyncio
 import time
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager, AsyncExitStack, nullcontext, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
+from contextlib import (
+    AbstractContextManager,
+    AsyncExitStack,
+    asynccontextmanager,
+    nullcontext,
+    suppress,
+)
 from random import Random
 from signal import SIGCONT, SIGHUP, SIGKILL, SIGSTOP, SIGTERM, Signals
 
-from checker import Finding, Kind
 from etcd import Member
 from journal import Journal
 from long_statements import blocked, take_over
 from network import Host, Way
-from process import Failure, insist
-from setting import DELAY_MAX, LOGS, PATIENCE, SETTLE_AFTER, WRITTEN_OFF
+from process import Daemon, Failure, insist
+from setting import (
+    DELAY_MAX,
+    ETCD_ANSWER_MAX,
+    LOGS,
+    OWNER_TTL,
+    RESPONSE_TIMEOUT_MAX,
+    SETTLE_AFTER,
+    WRITTEN_OFF,
+)
+from stores.postgres import Postgres
 from stores.sql import SqlStore
+from stores.store import Store
 from world import World
 
 
 class Fault:
     """One fault. It has random numbers of its own, so its course doesn't change the faults after it."""
 
-    def __init__(self, world: World, over: asyncio.Event, seed: float) -> None:
+    def __init__(self, world: World, journal: Journal, over: asyncio.Event, seed: float) -> None:
         self.world = world
+        self.journal = journal
         self.over = over
         self.random = Random(seed)
         self.gate = self.random.choice(world.gates)
@@ -46,6 +59,9 @@ class Fault:
             await self._end_gate("gate stopped", SIGTERM)
 
     async def freeze_gate(self) -> None:
+        """A gate that is frozen between its last comparison and its last byte sends a late write, and no gate can
+        avoid that. No thread waits there, so each late write after this freeze is a fault of the gate.
+        """
         async with self.gate.turn:
             await self.world.revive(self.gate)
             await self.gate.freeze()
@@ -76,6 +92,63 @@ class Fault:
                 await self._last("gate cut off from etcd, and its lease revoked", self.gate.name)
                 self._treat("calm")
 
+    async def cut_gates_from_etcd(self) -> None:
+        """They lose it together, for longer than their leases last, and get it back one after the other."""
+        self.length = self.random.uniform(OWNER_TTL + 1, WRITTEN_OFF)
+        gates = self.random.sample(self.world.gates, self.random.choice((2, 2, 3)))
+        lengths = [self.length + index * self.random.uniform(0.5, 2) for index in range(len(gates))]
+        targets = ", ".join(f"{gate.name} for {length:.1f} s" for gate, length in zip(gates, lengths))
+        self._note("several gates cut off from etcd", targets)
+
+        async def cut(gate: Host, length: float) -> None:
+            members = [member.host for member in self.world.etcd.members]
+            async with self.world.network.cut([way for own in members for way in ((gate, own), (own, gate))]):
+                await self._wait(length)
+
+        await asyncio.gather(*(cut(gate.host, length) for gate, length in zip(gates, lengths)))
+
+    async def delay_etcd(self) -> None:
+        seconds = self.random.uniform(0.02, 0.4) * ETCD_ANSWER_MAX
+        await self._delay("network to etcd delayed", self.world.etcd.members, self._some_gates(), seconds)
+
+    async def delay_stores(self) -> None:
+        seconds = self.random.uniform(0.01, 0.1) * DELAY_MAX
+        await self._delay("network to the stores delayed", self.world.stores, self._some_gates(), seconds)
+
+    async def slow_member(self) -> None:
+        """Slower than a gate may expect, but the other two are quick."""
+        seconds = self.random.uniform(0.6, 2) * ETCD_ANSWER_MAX
+        await self._delay("member of etcd slow", [await self._member()], self.world.balancer.gates, seconds)
+
+    async def stop_store(self, store: Store) -> None:
+        await self._restart(store, "stopped", store.stop)
+
+    async def kill_store(self, store: Store) -> None:
+        await self._restart(store, "killed", store.kill)
+
+    async def restart_stores(self) -> None:
+        ends = [self.random.choice((self.stop_store, self.kill_store))(store) for store in self.world.stores]
+        # No restart may still be under way when this fails.
+        for error in filter(None, await asyncio.gather(*ends, return_exceptions=True)):
+            raise error
+
+    async def restart_under_old_session(self) -> None:
+        """A new holder sees an old session alive, and leaves. Then the session ends with its server, unseen."""
+        store = next((store for store in self.world.stores if isinstance(store, Postgres)), None)
+        if not store or self.world.active != "all":
+            raise Failure("it needs PostgreSQL, and active: all")
+        other = self.random.choice([gate for gate in self.world.gates if gate is not self.gate])
+        # The statement must not be refused because of the faults before.
+        await take_over(self.journal, store, [self.gate.host], self.over, 2 * WRITTEN_OFF)
+        async with blocked(self.journal, store, self.gate.host, self.over) as has_arrived:
+            if not has_arrived:
+                raise Failure("no statement has reached the database")
+            self._note("old session that can't be ended", f"of {self.gate.name}, with a new holder at {other.name}")
+            await store.freeze_blocked()
+            await take_over(self.journal, store, [other.host], self.over, RESPONSE_TIMEOUT_MAX + 2 * SETTLE_AFTER)
+            await self._wait(SETTLE_AFTER)
+            await self.kill_store(store)
+
     async def delay_writes(self) -> None:
         await self._relay("writes delayed", "delay")
 
@@ -94,10 +167,11 @@ class Fault:
         await self._end_members("most members of etcd killed", SIGKILL, members)
 
     async def freeze_member(self) -> None:
-        member = await self._member()
-        member.tell(SIGSTOP)
-        await self._last("member of etcd frozen", member.name)
-        member.tell(SIGCONT)
+        await self._freeze_members("member of etcd frozen", [await self._member()])
+
+    async def freeze_etcd(self) -> None:
+        self.length = self.random.uniform(OWNER_TTL, WRITTEN_OFF)
+        await self._freeze_members("all members of etcd frozen", self.world.etcd.members)
 
     async def cut_member(self) -> None:
         member = await self._member()
@@ -113,10 +187,8 @@ class Fault:
                 await self._last("all members of etcd cut off from each other", "all members")
             await self._wait(4 * SETTLE_AFTER)
 
-    async def under_long_statements(self, journal: Journal, step: "Step") -> None:
+    async def under_long_statements(self, step: "Step") -> None:
         """Another fault, while a statement of this gate waits in each database. New holders come during it or later."""
-        # The old version can forget such a statement, also among gates of its own version.
-        self.gate = self.random.choice([gate for gate in self.world.gates if not gate.changes_version])
         self.length = self.random.uniform(WRITTEN_OFF - 3, WRITTEN_OFF)
         delay = self.random.choice((self.random.uniform(0, self.length), *[self.length + 3 * SETTLE_AFTER] * 2))
         others = [gate.host for gate in self.random.sample(self.world.gates, 3) if gate is not self.gate]
@@ -125,14 +197,14 @@ class Fault:
                 store
                 for store in self.world.stores
                 if isinstance(store, SqlStore)
-                and await locks.enter_async_context(blocked(journal, store, self.gate.host, self.over))
+                and await locks.enter_async_context(blocked(self.journal, store, self.gate.host, self.over))
             ]
             if not stores:
                 raise Failure("no statement has reached a database")
             self._note("statements that outlast settle_after", f"{self.gate.name}, with {step.__name__}")
             fault = asyncio.ensure_future(step(self))
             await self._wait(delay)
-            await asyncio.gather(*(take_over(journal, store, others, self.over) for store in stores))
+            await asyncio.gather(*(take_over(self.journal, store, others, self.over, 4 * WRITTEN_OFF) for store in stores))
             await fault
 
     async def fill_etcd(self) -> None:
@@ -163,18 +235,46 @@ class Fault:
         await self.world.revive(gate)
         self.length /= 2
         self._note(kind, f"{gate.name} for {self.length:.1f} s")
-        if not await gate.end(signal):
-            self.world.findings.append(Finding(Kind.STUCK, f"{gate.name} has not stopped within {PATIENCE} s"))
+        await self.world.stop(gate, signal)
         self._treat("calm")
         await self._wait(self.length)
         await gate.start()
 
     async def _end_members(self, kind: str, signal: Signals, members: list[Member]) -> None:
-        self._note(kind, f"{', '.join(member.name for member in members)} for {self.length:.1f} s")
-        await asyncio.gather(*(member.end(signal) for member in members))
-        await self._wait(self.length)
-        for member in members:
-            await member.start()
+        async with _turns(members):
+            self._note(kind, f"{_names(members)} for {self.length:.1f} s")
+            await asyncio.gather(*(member.end(signal) for member in members))
+            await self._wait(self.length)
+            for member in members:
+                await member.start()
+
+    async def _freeze_members(self, kind: str, members: list[Member]) -> None:
+        async with _turns(members):
+            for member in members:
+                member.tell(SIGSTOP)
+            await self._last(kind, _names(members))
+            for member in members:
+                member.tell(SIGCONT)
+
+    async def _restart(self, store: Store, how: str, end: Callable[[], Awaitable[None]]) -> None:
+        await end()
+        self._note(f"{store.name} {how}", f"for {self.length / 3:.1f} s")
+        await self._wait(self.length / 3)
+        await store.server.start()
+        # A server that is still starting may ignore the next signal.
+        await insist(store.ping)
+
+    async def _delay(self, kind: str, servers: list[Member] | list[Store], gates: list[Host], seconds: float) -> None:
+        self.length = self.random.uniform(WRITTEN_OFF / 2, 2 * WRITTEN_OFF)
+        ways = [(server, gate) for server in servers for gate in gates]
+        for server, gate in ways:
+            server.delay(gate, seconds)
+        await self._last(kind, f"{seconds:.2f} s each way, between {_names(gates)} and {_names(servers)}")
+        for server, gate in ways:
+            server.delay(gate, 0)
+
+    def _some_gates(self) -> list[Host]:
+        return self.random.choice(([self.gate.host], self.world.balancer.gates))
 
     async def _cut(self, kind: str, host: Host, others: list[Host]) -> None:
         out: list[Way] = [(host, other) for other in others]
@@ -207,73 +307,18 @@ class Fault:
 
 Step = Callable[[Fault], Awaitable[None]]
 
-_GATES: list[Step] = [
-    Fault.kill_gate,
-    Fault.stop_gate,
-    Fault.freeze_gate,
-    Fault.cut_gate_from_etcd,
-    Fault.cut_gate_from_stores,
-    Fault.write_off_gate,
-]
-_ETCD: list[Step] = [
-    Fault.kill_member,
-    Fault.stop_member,
-    Fault.kill_quorum,
-    Fault.freeze_member,
-    Fault.cut_member,
-    Fault.fill_etcd,
-    Fault.compact_etcd,
-    Fault.compact_etcd,
-    Fault.revoke_leases,
-]
-# Each with its longest rest between two faults. The second track makes faults of gates overlap now and then.
-TRACKS: list[tuple[list[Step], float]] = [
-    (_GATES, 8),
-    (_GATES, 40),
-    (_ETCD, 12),
-    ([Fault.delay_writes, Fault.lose_answers, Fault.lose_answers, Fault.reload_gate], 8),
-]
-_UNDER_LONG_STATEMENTS: list[Step] = [*_GATES, Fault.freeze_gate, Fault.split_etcd, Fault.split_etcd]
+
+@asynccontextmanager
+async def _turns(daemons: Iterable[Daemon]) -> AsyncIterator[None]:
+    """Always in the same order, so that two faults can't wait for each other."""
+    async with AsyncExitStack() as turns:
+        for daemon in sorted(daemons, key=lambda daemon: daemon.name):
+            await turns.enter_async_context(daemon.turn)
+        yield
 
 
-async def inflict(world: World, journal: Journal, seed: int, seconds: float, over: asyncio.Event) -> None:
-    """Returns when `over` is set and all faults are mended."""
-    # A short run has shorter rests.
-    pace = min(1, seconds / 60)
-    # With one active gate, the record of sessions is incomplete, so `settle_after` must cover each statement.
-    has_long = world.active == "all" and any(store.slow for store in world.stores)
-    long = [([_under_long_statements(journal, step) for step in _UNDER_LONG_STATEMENTS], 15)] if has_long else []
-    async with asyncio.TaskGroup() as tracks:
-        for number, (steps, rest) in enumerate([*TRACKS, *long]):
-            tracks.create_task(_track(world, over, Random(f"{seed} {number}"), steps, rest * pace))
-    for gate in world.gates:
-        await world.revive(gate)
-    if await insist(world.etcd.is_full):
-        await insist(world.etcd.cure)
-    log("all faults are mended")
-
-
-def _under_long_statements(journal: Journal, step: Step) -> Step:
-    async def long_statements(fault: Fault) -> None:
-        try:
-            await fault.under_long_statements(journal, step)
-        except (ConnectionError, EOFError) as error:
-            raise Failure(f"a database has closed a direct connection: {error!r}") from error
-
-    return long_statements
-
-
-async def _track(world: World, over: asyncio.Event, random: Random, steps: list[Step], rest: float) -> None:
-    while True:
-        # Each kind comes once before any comes again.
-        for step in random.sample(steps, len(steps)):
-            await wait(over, random.uniform(0, rest))
-            if over.is_set():
-                return
-            try:
-                await step(Fault(world, over, random.random()))
-            except Failure as failure:
-                log(f"left out {step.__name__}: {failure}")
+def _names(parts: Iterable[Host | Daemon | Store]) -> str:
+    return ", ".join(part.name for part in parts)
 
 
 async def wait(over: asyncio.Event, seconds: float) -> None:

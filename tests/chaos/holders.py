@@ -6,7 +6,6 @@ from contextlib import closing
 from random import Random
 
 from balancer import Balancer, after
-from checker import Finding, Kind
 from journal import Holder, Journal, Line
 from network import Host
 from records import Outcome
@@ -26,42 +25,23 @@ class Holders:
         self.balancer = balancer
         self.gates = balancer.gates
         self.seed = seed
-        self.steady = [journal.grant(store, (store.steady,)) for store in stores]
         self._lines = asyncio.TaskGroup()
 
     async def work(self) -> None:
         """Runs until it is cancelled."""
+        for store in self.stores:
+            # The time before is no pause.
+            self.journal.locks[store.steady].served_at = time.time()
         async with self._lines:
             self._lines.create_task(self._pass_on(SHARED, self.stores))
             for store in self.stores:
                 for resource in (*store.busy, store.rare):
                     self._lines.create_task(self._pass_on(resource, [store]))
-            for holder in self.steady:
+                # The last holder of the calm period keeps its lock.
+                holder = self.journal.locks[store.steady].newest
+                assert holder
                 for gate in self.gates:
                     self._lines.create_task(self._keep(holder, gate))
-
-    def last(self) -> list[Holder]:
-        """The steady holders, and a new one for each other resource."""
-        names = [(store, name) for store in self.stores for name in (*store.busy, store.rare, *store.slow)]
-        holders = [self.journal.grant(store, (name,)) for store, name in names]
-        token = self.journal.grant(self.stores[0], (SHARED,)).token
-        return [*self.steady, *holders, *(Holder(store, (SHARED,), token) for store in self.stores)]
-
-    async def probe(self, holders: list[Holder], everywhere: bool) -> list[Finding]:
-        """Each of these holders must get a write through soon, at each gate or at any."""
-        groups = [[gate] for gate in self.gates] if everywhere else [self.gates]
-        found = await asyncio.gather(*(self._get_through(holder, gates) for holder in holders for gates in groups))
-        return [finding for finding in found if finding]
-
-    async def _get_through(self, holder: Holder, gates: list[Host]) -> Finding | None:
-        deadline = time.monotonic() + PATIENCE
-        with closing(Line(self.journal, holder, gates[0])) as line:
-            while (request := await line.send(TIMEOUT)).outcome is not Outcome.DONE:
-                if time.monotonic() > deadline:
-                    return Finding(Kind.STUCK, f"{holder.resources[0]}: after {PATIENCE} s, {request}: {request.detail}")
-                line.move(after(line.gate, gates))
-                await asyncio.sleep(0.2)
-        return None
 
     async def _pass_on(self, resource: str, stores: list[Store]) -> None:
         random = Random(f"{self.seed} {resource}")

@@ -45,10 +45,10 @@ async def blocked(journal: Journal, store: SqlStore, gate: Host, over: asyncio.E
                 await sending
 
 
-async def take_over(journal: Journal, store: SqlStore, gates: list[Host], over: asyncio.Event) -> None:
-    """The next holder tries these gates until it has written. Other faults can make it give up."""
+async def take_over(journal: Journal, store: SqlStore, gates: list[Host], over: asyncio.Event, patience: float) -> None:
+    """The next holder tries these gates until it has written, or gives up."""
     holder = journal.grant(store, store.slow)
-    deadline = time.monotonic() + 4 * WRITTEN_OFF
+    deadline = time.monotonic() + patience
     with closing(Line(journal, holder, gates[0])) as line:
         while not over.is_set() and time.monotonic() < deadline:
             if (await line.send(DRAIN_TIMEOUT + 2)).outcome is Outcome.DONE:

@@ -7,13 +7,14 @@ import secrets
 from dataclasses import dataclass
 from pathlib import Path
 
+from setting import FULL_RUN
 from stores import KINDS
 
 ROOT = Path(__file__).resolve().parents[2]
 TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 # The last release. Its gates must work beside new ones.
-OLD_VERSION = "0.6.0"
-OLD_COMMIT = "7e3426d"
+OLD_VERSION = "0.7.0"
+OLD_COMMIT = "dd06058"
 # The gate's own list, so that no mistake is forgotten here.
 MISTAKES = re.findall(r'^    "([a-z-]+)",$', (ROOT / "src/mistakes.rs").read_text(), re.MULTILINE)
 
@@ -26,20 +27,25 @@ class Options:
     seconds: int
     seed: int
     active: str
+    logins: bool
     stores: list[str]
+    # What comes before each calm period. With None, the seed decides.
+    last_fault: str | None
     mistakes: list[str]
     keep: bool
 
 
-def parse() -> Options:
+def parse(last_faults: list[str]) -> Options:
     parser = argparse.ArgumentParser(prog=".ci/chaos", description="Tries to make three gates let a late write through.")
     add = parser.add_argument
-    add("seconds", nargs="?", type=int, help="how long the faults go on. Default: 1800, or at most 600 for each mistake")
+    add("seconds", nargs="?", type=int, help="how long the run goes on. Default: 1800, or at most 600 for each mistake")
     add("--seed", type=int, default=secrets.randbelow(1_000_000), help="decides the faults and the holders")
     add("--active", choices=["all", "one"], default="all", help="the gates' store.active")
     add(
         "--stores", nargs="+", choices=list(KINDS), default=list(KINDS), metavar="STORE", help=f"some of: {', '.join(KINDS)}"
     )
+    add("--logins", action=argparse.BooleanOptionalAction, help=f"etcd demands logins. Default: from {FULL_RUN} s on")
+    add("--last-fault", choices=last_faults, metavar="NAME", help=f"before each calm period: {', '.join(last_faults)}")
     add("--no-old", action="store_true", help=f"no gate runs {OLD_VERSION}")
     add("--keep", action="store_true", help="keep the logs also if all goes well")
     which = parser.add_mutually_exclusive_group().add_argument
@@ -51,13 +57,16 @@ def parse() -> Options:
         parser.error("the seconds must be 1 or more")
     if mistakes and given.active != "all":
         parser.error("the mistakes are in the protocol of --active all")
+    seconds = given.seconds or (600 if mistakes else 1800)
     return Options(
         program=os.environ.get("FENCEGATE", ""),
         old=None if given.no_old or mistakes else os.environ.get("FENCEGATE_OLD", ""),
-        seconds=given.seconds or (600 if mistakes else 1800),
+        seconds=seconds,
         seed=given.seed,
         active=given.active,
+        logins=seconds >= FULL_RUN and not mistakes if given.logins is None else given.logins,
         stores=list(dict.fromkeys(given.stores)),
+        last_fault=given.last_fault,
         mistakes=mistakes,
         keep=given.keep,
     )

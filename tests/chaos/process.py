@@ -1,16 +1,24 @@
 """Other programs: short commands, and servers that are started again and again."""
 
 import asyncio
+import platform
 import signal
 import time
 from asyncio.subprocess import PIPE, STDOUT, Process
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
+from pathlib import Path
 from typing import TypeVar
 
 from setting import DATA, LOGS, PATIENCE
 
 T = TypeVar("T")
+
+# The system calls in which a thread waits: futex, the forms of epoll_wait, poll and sleep, and restart_syscall.
+_WAITS = {
+    "x86_64": {202, 232, 281, 441, 7, 271, 35, 230, 219},
+    "aarch64": {98, 22, 441, 73, 101, 115, 128},
+}.get(platform.machine(), set())
 
 
 class Failure(Exception):
@@ -58,6 +66,21 @@ class Daemon:
         with suppress(ProcessLookupError):
             self.process.send_signal(number)
 
+    def say(self, line: str) -> None:
+        """Gives the process a line of input, unless it has ended."""
+        if self.process.stdin and not self.process.stdin.is_closing():
+            self.process.stdin.write(f"{line}\n".encode())
+
+    async def freeze(self) -> None:
+        """Stops the process at a moment at which all its threads wait."""
+        for _ in range(200):
+            self.tell(signal.SIGSTOP)
+            if await self._all_threads_wait():
+                return
+            self.tell(signal.SIGCONT)
+            await asyncio.sleep(0.01)
+        raise Failure(f"{self.name} is never idle")
+
     async def end(self, number: signal.Signals) -> bool:
         """False if the signal was not enough."""
         self.tell(number)
@@ -67,3 +90,12 @@ class Daemon:
         self.tell(signal.SIGKILL)
         await self.process.wait()
         return False
+
+    async def _all_threads_wait(self) -> bool:
+        threads = Path(f"/proc/{self.process.pid}/task")
+        try:
+            while any((thread / "stat").read_text().rpartition(") ")[2][0] not in "TZ" for thread in threads.iterdir()):
+                await asyncio.sleep(0.002)
+            return all(int((thread / "syscall").read_text().split()[0]) in _WAITS for thread in threads.iterdir())
+        except (OSError, ValueError):
+            return False

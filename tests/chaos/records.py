@@ -71,3 +71,49 @@ class Order:
     seen: dict[int, int] = field(default_factory=dict)
     # For each write: the moments at which bytes of its connection reached the store's host.
     arrivals: dict[int, list[float]] = field(default_factory=dict)
+
+
+@dataclass(frozen=True)
+class Hiccup:
+    """A time without a fault in which etcd or a store was too slow, or away."""
+
+    began: float
+    ended: float
+
+
+@dataclass(frozen=True)
+class Recovery:
+    """The requests of one resource's holders in a calm period. The last one has failed if they have given up."""
+
+    resource: str
+    began: float
+    requests: list[Request]
+
+    @property
+    def ended(self) -> float:
+        return self.requests[-1].ended
+
+    @property
+    def seconds(self) -> float:
+        return self.ended - self.began
+
+    @property
+    def is_served(self) -> bool:
+        return self.requests[-1].outcome is Outcome.DONE
+
+    def __str__(self) -> str:
+        text = f"{self.resource}: {'served' if self.is_served else 'still not served'} after {self.seconds:.1f} s"
+        failed = [request for request in self.requests if request.outcome is not Outcome.DONE]
+        return f"{text}. At {failed[-1].ended:.3f}, {failed[-1]}: {failed[-1].detail}" if failed else text
+
+
+@dataclass(frozen=True)
+class Calm:
+    """A period without faults."""
+
+    last_fault: str
+    recoveries: list[Recovery]
+    hiccups: list[Hiccup]
+
+    def longest(self) -> Recovery:
+        return max(self.recoveries, key=lambda recovery: recovery.seconds)

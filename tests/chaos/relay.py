@@ -2,13 +2,12 @@
 
 It holds some writes back, and delivers them even if their gate has gone. It never delivers bytes that it has had for
 longer than DELAY_MAX. Each line of its input is a command: `delay ADDRESS`, `lose ADDRESS` or `calm ADDRESS`.
+`SECONDS ADDRESS` sets the network's delay for all bytes of this gate, in each direction.
 """
 
 import asyncio
 import random
 import re
-import socket
-import struct
 import sys
 import time
 from asyncio import StreamReader, StreamWriter
@@ -16,6 +15,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import TextIO
 
+from backlog import Backlog, keep_alive, reset
 from setting import DELAY_MAX
 
 WRITE_ID = re.compile(rb"#(\d+)#")
@@ -35,6 +35,7 @@ class Relay:
         self.store_port = store_port
         self.arrivals = arrivals
         self.modes: dict[str, str] = {}
+        self.delays: dict[str, float] = {}
         # Bytes that are read now came after this moment, even if this process has not run for a while.
         self.looked = time.time()
 
@@ -47,7 +48,10 @@ class Relay:
     async def obey(self, commands: StreamReader) -> None:
         async for line in commands:
             mode, address = line.decode().split()
-            self.modes[address] = mode
+            if mode.isalpha():
+                self.modes[address] = mode
+            else:
+                self.delays[address] = float(mode)
 
     async def tick(self) -> None:
         while True:
@@ -64,28 +68,34 @@ class Relay:
         except OSError:
             reset(to_gate)
         else:
-            await asyncio.gather(deliver(pieces, to_store, to_gate), answer(from_store, to_gate))
+            await asyncio.gather(deliver(pieces, to_store, to_gate), self.answer(from_store, to_gate))
             to_store.close()
         await taking
 
     async def take(self, from_gate: StreamReader, to_gate: StreamWriter, pieces: asyncio.Queue[Piece | None]) -> None:
         write = None
         with suppress(OSError):
-            connection = to_gate.get_extra_info("socket")
-            # The end of a connection can get lost in a cut.
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 30)
-            address = connection.getpeername()[0]
+            keep_alive(to_gate)
+            address = _address(to_gate)
             while data := await from_gate.read(1 << 16):
                 if found := WRITE_ID.findall(data):
                     write = int(found[-1])
                 if write is not None:
                     print(write, f"{self.looked:.3f}", file=self.arrivals)
                 mode = self.modes.get(address, "calm") if TAKES_EFFECT.search(data) else None
-                pieces.put_nowait(Piece(data, self.looked, time.time() + delay(mode)))
+                pieces.put_nowait(Piece(data, self.looked, time.time() + max(delay(mode), self.delays.get(address, 0))))
                 if mode == "lose" and random.random() < 0.5:
                     reset(to_gate)
         pieces.put_nowait(None)
+
+    async def answer(self, from_store: StreamReader, to_gate: StreamWriter) -> None:
+        backlog, address = Backlog(to_gate), _address(to_gate)
+        try:
+            while data := await from_store.read(1 << 16):
+                backlog.write(data, self.delays.get(address, 0))
+            backlog.close(self.delays.get(address, 0))
+        except OSError:
+            backlog.reset(self.delays.get(address, 0))
 
 
 def delay(mode: str | None) -> float:
@@ -106,22 +116,11 @@ async def deliver(pieces: asyncio.Queue[Piece | None], to_store: StreamWriter, t
         to_store.write_eof()
 
 
-async def answer(from_store: StreamReader, to_gate: StreamWriter) -> None:
-    try:
-        while data := await from_store.read(1 << 16):
-            if not to_gate.is_closing():
-                to_gate.write(data)
-        to_gate.close()
-    except OSError:
-        reset(to_gate)
-
-
-def reset(writer: StreamWriter) -> None:
-    if not writer.is_closing():
-        writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-        writer.transport.abort()
+def _address(writer: StreamWriter) -> str:
+    """Empty if the connection was reset before it was accepted."""
+    return (writer.get_extra_info("peername") or [""])[0]
 
 
 if __name__ == "__main__":
-    with open(sys.argv[3], "w") as file:
+    with open(sys.argv[3], "a") as file:
         asyncio.run(Relay(int(sys.argv[2]), file).run(int(sys.argv[1])))

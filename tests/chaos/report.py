@@ -9,20 +9,21 @@ from statistics import median
 from checker import Finding, Kind
 from journal import Journal
 from options import OLD_VERSION
-from records import Order, Outcome, family_of
-from setting import LOGS
+from records import Calm, Order, Outcome, family_of
+from setting import LOGS, RECOVERY_BOUND
 from world import World
 
 # For each kind of finding. The kept logs have all.
 SHOWN_MAX = 5
+EXCUSED = (Kind.SLOW_STORE, Kind.SLOW_MACHINE)
 
 
 def violations(findings: list[Finding]) -> list[Finding]:
-    return [finding for finding in findings if finding.kind is not Kind.SLOW_STORE]
+    return [finding for finding in findings if finding.kind not in EXCUSED]
 
 
-def summary(world: World, journal: Journal, findings: list[Finding]) -> str:
-    lines = [*_writes(world, journal), "", *_pauses(world, journal), ""]
+def summary(world: World, journal: Journal, calms: list[Calm], findings: list[Finding]) -> str:
+    lines = [*_writes(world, journal), "", *_pauses(world, journal), "", *_recoveries(calms), ""]
     lines += [f"{count:7}  {what}" for what, count, _ in coverage(world, journal)]
     lines += ["", f"faults: {world.faults.total()}"]
     lines += [f"{count:7}  {kind}" for kind, count in sorted(world.faults.items())]
@@ -30,7 +31,7 @@ def summary(world: World, journal: Journal, findings: list[Finding]) -> str:
     for kind in Kind:
         texts = [finding.text for finding in findings if finding.kind is kind]
         if texts:
-            lines.append(f"{len(texts):7}  {kind.value}{'' if kind is not Kind.SLOW_STORE else ' (no violation)'}")
+            lines.append(f"{len(texts):7}  {kind.value}{' (no violation)' if kind in EXCUSED else ''}")
             lines += [f"         {text}" for text in texts[:SHOWN_MAX]]
     return "\n".join(lines)
 
@@ -54,6 +55,7 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
         ("resets of a mark", resets[False], forgets),
         ("resets of a floor", resets[True], all_serve and any(store.lowered for store in world.stores)),
         ("resets that were not acknowledged", len(journal.resets) - resets.total(), False),
+        ("logins of gates at etcd", sum(member.logins() for member in world.etcd.members), world.etcd.has_logins),
         (f"acknowledged writes through a gate of {OLD_VERSION}", old, all_serve and bool(world.old)),
     ]
 
@@ -93,6 +95,17 @@ def _pauses(world: World, journal: Journal) -> list[str]:
         times = [journal.locks[store.steady].longest_gap, max(waits, default=0), median(waits or [0])]
         rows.append([store.name, *(f"{seconds:.2f} s" for seconds in times), str(len(waits))])
     return _table(["pauses", "present holder, longest", "new holder, longest", "median", "new holders"], rows)
+
+
+def _recoveries(calms: list[Calm]) -> list[str]:
+    rows = [
+        [str(number), str(len(calm.recoveries)), str(len(calm.hiccups)), f"{calm.longest().seconds:.2f} s"]
+        for number, calm in enumerate(calms, 1)
+    ]
+    head, *lines = _table(["calm", "resources", "slow answers of servers", "longest recovery"], rows)
+    lines = [f"{line}   {calm.longest().resource}, after {calm.last_fault}" for line, calm in zip(lines, calms)]
+    longest = max((calm.longest().seconds for calm in calms), default=0)
+    return [head, *lines, f"longest recovery: {longest:.2f} s. The bound is {RECOVERY_BOUND} s"]
 
 
 def _table(head: list[str], rows: list[list[str]]) -> list[str]:

@@ -1,7 +1,8 @@
 """Tries to break three gates on three members of etcd, in front of real stores. `.ci/chaos` starts this.
 
-sandbox, network, etcd, gates, stores/ and relay are the servers, and world is all of them. holders and short_locks are
-the load, and faults is what goes wrong. checker judges the stores' order of writes, and trial is one run.
+sandbox, network, etcd, gates, stores/ and the relays are the servers, and world is all of them. holders and short_locks
+are the load. faults is what goes wrong, and schedule says when. recovery and health are the calm periods in between.
+checker judges the stores' order of writes and the waits, and trial is one run.
 """
 
 import json
@@ -18,6 +19,7 @@ import etcd
 import program
 import sandbox
 from options import OLD_VERSION, Options, parse
+from schedule import LAST_FAULTS
 from setting import LONG_RUN
 from stores import KINDS
 
@@ -26,16 +28,18 @@ SKIPPED = 77
 
 
 def main() -> int:
-    options = parse()
+    options = parse(list(LAST_FAULTS))
     servers = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
-    os.environ["PATH"] = os.pathsep.join([os.environ["PATH"], "/usr/sbin", "/sbin", *map(str, servers)])
+    os.environ["PATH"] = os.pathsep.join([*other_etcd(), os.environ["PATH"], "/usr/sbin", "/sbin", *map(str, servers)])
     of_stores = [name for store in options.stores for name in KINDS[store].programs]
     if obstacle := sandbox.obstacle([*etcd.PROGRAMS, *admin.PROGRAMS, *of_stores]):
         print(f"chaos: {obstacle}")
         return SKIPPED
     options = replace(options, old=find_old(options), program=find_program(options))
     beside = f"beside {options.old}" if options.old else f"without a gate of {OLD_VERSION}"
-    print(f"seed {options.seed}, {options.seconds} s, active: {options.active}, {options.program}, {beside}\n", flush=True)
+    version = subprocess.run(["etcd", "--version"], capture_output=True, text=True, check=True).stdout.split()[2]
+    print(f"seed {options.seed}, {options.seconds} s, active: {options.active}, {options.program}, {beside}")
+    print(f"etcd {version}, {'with' if options.logins else 'without'} logins\n", flush=True)
     if not options.mistakes:
         return run_inside(options)
     missed = []
@@ -45,6 +49,15 @@ def main() -> int:
             missed.append(mistake)
     print(f"{len(options.mistakes) - len(missed)} passed, {len(missed)} failed")
     return 1 if missed else 0
+
+
+def other_etcd() -> list[str]:
+    """The folder of the etcd that FENCEGATE_ETCD names. An etcdctl beside it is used too."""
+    if not (named := os.environ.get("FENCEGATE_ETCD")):
+        return []
+    if not (path := shutil.which(named)) or Path(path).name != "etcd":
+        raise SystemExit(f"chaos: FENCEGATE_ETCD names {named}, which is no program with the name etcd")
+    return [os.path.dirname(os.path.abspath(path))]
 
 
 def find_program(options: Options) -> str:

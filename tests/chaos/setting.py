@@ -9,6 +9,24 @@ DRAIN_TIMEOUT = 2
 DELAY_MAX = 0.8 * SETTLE_AFTER
 # After this time, the others have written off a silent gate and gone on. Its lease in etcd lasts five seconds.
 WRITTEN_OFF = 5 + OWNER_TTL + SETTLE_AFTER
+# The longest `response_timeout`. A write whose answer is lost stays open for so long, and is then in doubt.
+RESPONSE_TIMEOUT_MAX = 10
+# The longest pause between two of a gate's attempts to reach etcd or a store.
+BACK_OFF_MAX = 2
+# For the logins of three gates, the turns that they leave to each other, and a few new holders in a row.
+SLACK = 10
+# This long after the last fault, each gate must have served a new holder of each resource.
+RECOVERY_BOUND = max(WRITTEN_OFF, RESPONSE_TIMEOUT_MAX + SETTLE_AFTER) + BACK_OFF_MAX + SLACK
+# A slower answer without a fault is the machine's trouble, and the time for the bound begins again.
+ETCD_ANSWER_MAX = OWNER_TTL / 6
+STORE_ANSWER_MAX = SETTLE_AFTER / 2
+# How long the faults go on between two calm periods.
+FAULTY_PERIOD = 120
+# A run of this length has all kinds of faults, and logins at etcd.
+FULL_RUN = 60
+# A login at etcd takes this long, after those before it. The limit keeps a flood of them from outlasting its cause.
+LOGIN_TIME = 0.4
+LOGIN_QUEUE_MAX = 3
 FORGET_AFTER = 2
 # After this time without a request or a fault, a mark is gone. A gate may need eight seconds to leave its resource.
 FORGOTTEN = 8 + 2 * FORGET_AFTER
@@ -18,6 +36,8 @@ LONG_RUN = 300
 PATIENCE = 120
 
 PREFIX = "/chaos/"
+ETCD_USER = "gate"
+ETCD_PASSWORD = "password-of-the-gates"
 
 # A file system in memory, which only the sandbox has.
 SCRATCH = Path("/run")

@@ -61,18 +61,26 @@ class ShortLocks:
 
     async def work(self) -> None:
         """Runs until it is cancelled."""
-        async with self._tasks:
-            for gate in self.world.gates:
-                self._tasks.create_task(admin.count_forgotten(self.journal, gate))
-            for store in self.world.stores:
-                for family in store.families:
-                    self._tasks.create_task(self._create(store, family))
-                if store.lowered:
-                    self._tasks.create_task(self._reset_floor(store.lowered))
+        try:
+            async with self._tasks:
+                self._begin()
+        finally:
+            for pool in self._pools.values():
+                for client in itertools.chain(*pool.values()):
+                    client.close()
+
+    def _begin(self) -> None:
+        for gate in self.world.gates:
+            self._tasks.create_task(admin.count_forgotten(self.journal, gate))
+        for store in self.world.stores:
+            for family in store.families:
+                self._tasks.create_task(self._create(store, family))
+            if store.lowered:
+                self._tasks.create_task(self._reset_floor(store.lowered))
 
     async def _create(self, store: Store, family: str) -> None:
         random, room = Random(f"{self.seed} {family}"), asyncio.Semaphore(ALIVE_MAX)
-        for number in itertools.count():
+        for number in itertools.count(len(store.short_lived)):
             await room.acquire()
             resource = f"{family}order{number}"
             await insist(partial(store.add, resource))

@@ -2,11 +2,12 @@
 
 import unittest
 
-from checker import Kind, Marks, check
-from records import Effect, Order, Outcome, Request, Reset
+from checker import Kind, Marks, check, has_verdict, long_waits
+from records import Calm, Effect, Hiccup, Order, Outcome, Recovery, Request, Reset
 
 SETTLE_AFTER = 2.0
 FORGET_AFTER = 20.0
+BOUND = 20.0
 
 
 class History:
@@ -283,6 +284,69 @@ class ForgettingTest(HistoryTest):
         self.history.reset(2, "")
         self.history.write(1)
         self.expect(Kind.LATE)
+
+
+class RecoveryTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.calm = Calm("a fault", [], [])
+
+    def wait(self, began: float, ended: float, outcome: Outcome = Outcome.DONE) -> None:
+        """One gate serves at once, and the next one refuses for some time."""
+        steps = [("gate1", began, Outcome.DONE), ("gate2", ended - 1, Outcome.REFUSED), ("gate2", ended, outcome)]
+        requests = [Request(0, "one", gate, ("a",), 1, True, at, at, own, "draining") for gate, at, own in steps]
+        self.calm.recoveries.append(Recovery("a", began, requests))
+
+    def expect(self, *kinds: Kind, is_decided: bool = True) -> None:
+        self.assertEqual([finding.kind for finding in long_waits(self.calm, BOUND)], list(kinds))
+        self.assertEqual(has_verdict(self.calm, BOUND), is_decided)
+
+    def test_each_resource_has_the_bound_from_its_first_request_on(self) -> None:
+        self.wait(0, BOUND)
+        self.wait(30, 30 + BOUND)
+        self.expect()
+
+    def test_one_late_resource_is_enough_although_it_is_served_in_the_end(self) -> None:
+        self.wait(0, 2)
+        self.wait(0, BOUND + 1)
+        self.expect(Kind.STUCK)
+        self.assertEqual(self.calm.longest().seconds, BOUND + 1)
+
+    def test_a_gate_that_never_serves_is_named_with_its_reason(self) -> None:
+        self.wait(0, 2 * BOUND, Outcome.REFUSED)
+        self.expect(Kind.STUCK)
+        self.assertRegex(next(long_waits(self.calm, BOUND)).text, "after a fault, a: still not served.*gate2.*draining")
+
+    def test_the_bound_begins_again_after_a_hiccup(self) -> None:
+        self.calm.hiccups.append(Hiccup(9, 10))
+        self.wait(0, 10 + BOUND)
+        self.expect(Kind.SLOW_MACHINE)
+        self.wait(0, 11 + BOUND)
+        self.expect(Kind.STUCK, Kind.SLOW_MACHINE)
+
+    def test_a_hiccup_after_the_bound_excuses_nothing(self) -> None:
+        self.calm.hiccups.append(Hiccup(BOUND + 1, BOUND + 2))
+        self.wait(0, BOUND + 3)
+        self.expect(Kind.STUCK)
+
+    def test_a_hiccup_outside_the_wait_changes_nothing(self) -> None:
+        self.calm.hiccups.extend([Hiccup(0, 1), Hiccup(200, 201)])
+        self.wait(100, 101 + BOUND)
+        self.expect(Kind.STUCK)
+
+    def test_the_time_around_a_wait_is_not_counted(self) -> None:
+        self.calm.hiccups.extend([Hiccup(0, 1), Hiccup(110, 111), Hiccup(200, 201)])
+        self.wait(100, 101 + BOUND)
+        self.expect(Kind.SLOW_MACHINE)
+
+    def test_a_long_hiccup_covers_the_short_ones_within_it(self) -> None:
+        self.calm.hiccups.extend([Hiccup(2, 3), Hiccup(1, 30)])
+        self.wait(0, 40)
+        self.expect(Kind.SLOW_MACHINE)
+
+    def test_a_machine_that_is_never_quiet_gives_no_verdict(self) -> None:
+        self.calm.hiccups.extend(Hiccup(at, at + 1) for at in range(0, 100, 10))
+        self.wait(0, 100, Outcome.REFUSED)
+        self.expect(Kind.SLOW_MACHINE, is_decided=False)
 
 
 if __name__ == "__main__":

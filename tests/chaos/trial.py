@@ -1,4 +1,4 @@
-"""One run, inside the sandbox: start, load and faults, recovery, and the verdict."""
+"""One run, inside the sandbox: the start, then faults and calm periods in turns, and the verdict."""
 
 import asyncio
 import json
@@ -9,17 +9,30 @@ import sys
 import time
 import traceback
 from contextlib import suppress
+from signal import SIGTERM
 
 import checker
-import faults
+import health
 import report
 import sandbox
 from checker import Finding, Kind, Marks
+from faults import log
 from holders import Holders
 from journal import Journal
 from options import TARGET, Options
 from process import Failure
-from setting import FORGET_AFTER, LOGS, LONG_RUN, SETTLE_AFTER
+from records import Calm
+from recovery import Probes
+from schedule import Schedule
+from setting import (
+    FAULTY_PERIOD,
+    FORGET_AFTER,
+    FULL_RUN,
+    LOGS,
+    LONG_RUN,
+    RECOVERY_BOUND,
+    SETTLE_AFTER,
+)
 from short_locks import ShortLocks
 from world import World
 
@@ -29,14 +42,25 @@ class Trial:
         self.options = options
         self.world = World(options)
         self.journal = Journal()
-        self.holders = Holders(self.journal, self.world.stores, self.world.balancer, options.seed)
-        self.everywhere = options.active == "all"
+        # A slow or absent server only hides the mistakes, because fewer writes get through.
+        is_full = options.seconds >= FULL_RUN and not options.mistakes
+        self.schedule = Schedule(self.world, self.journal, options.seed, is_full)
+        self.probes = Probes(self.world, self.journal, options.seed)
+        self.calms: list[Calm] = []
 
     async def run(self) -> bool:
         """True if the gate has kept its promises."""
         await self._start()
-        await self._strain()
-        findings = await self.holders.probe(self.holders.last(), self.everywhere)
+        findings = []
+        try:
+            await self._alternate()
+        except* (Failure, OSError, EOFError) as failures:
+            # The writes so far are still worth a check.
+            traceback.print_exception(failures)
+            findings.append(Finding(Kind.ABORTED, repr(failures.exceptions[0])))
+        findings += [finding for calm in self.calms for finding in checker.long_waits(calm, RECOVERY_BOUND)]
+        if not any(checker.has_verdict(calm, RECOVERY_BOUND) for calm in self.calms):
+            findings.append(Finding(Kind.UNTESTED, "calm periods in which the machine was quick enough for a verdict"))
         orders = await self.world.orders()
         for gate in self.world.gates:
             await self.world.revive(gate)
@@ -45,7 +69,7 @@ class Trial:
         if self.options.seconds >= LONG_RUN:
             counts = report.coverage(self.world, self.journal)
             findings += [Finding(Kind.UNTESTED, what) for what, count, is_needed in counts if is_needed and not count]
-        print(report.summary(self.world, self.journal, findings))
+        print(report.summary(self.world, self.journal, self.calms, findings))
         if findings or self.options.keep:
             report.note(self.journal, orders, findings)
             with suppress(Failure):
@@ -53,9 +77,10 @@ class Trial:
         return not report.violations(findings)
 
     async def hunt(self) -> bool:
-        """The same holders and faults, for a gate with a mistake. True as soon as a write is late."""
+        """The holders and faults of a short run, for a gate with a mistake. True as soon as a write is late."""
         await self._start()
-        begun, strain = time.monotonic(), asyncio.create_task(self._strain())
+        begun = time.monotonic()
+        strain = asyncio.create_task(self._strain(self.options.seconds, next(self.schedule.last_faults)))
         while not strain.done():
             await asyncio.wait([strain], timeout=3)
             orders = await self.world.orders()
@@ -75,27 +100,45 @@ class Trial:
         await self.world.start()
         for gate in self.world.gates:
             shutil.copy(gate.file, LOGS)
-        probe = asyncio.create_task(self.holders.probe(self.holders.steady, self.everywhere))
+        probe = asyncio.create_task(self.probes.start())
         while not probe.done():
             if ended := [gate.name for gate in self.world.gates if gate.process.returncode is not None]:
                 raise Failure(f"{ended[0]} has ended before the first fault: see its log")
             await asyncio.wait([probe], timeout=0.2)
-        if stuck := probe.result():
-            raise Failure(f"the gates don't serve even without faults: {stuck[0].text}")
-        # The start is no pause.
-        self.journal.locks.clear()
+        if stuck := [recovery for recovery in probe.result() if not recovery.is_served]:
+            raise Failure(f"the gates don't serve even without faults: {stuck[0]}")
 
-    async def _strain(self) -> None:
-        over = asyncio.Event()
-        asyncio.get_running_loop().call_later(self.options.seconds, over.set)
+    async def _alternate(self) -> None:
+        end, left = time.monotonic() + self.options.seconds, float(self.options.seconds)
+        while not self.calms or left > FAULTY_PERIOD / 4:
+            last_fault = self.options.last_fault or next(self.schedule.last_faults)
+            await self._strain(min(left, FAULTY_PERIOD), last_fault)
+            await self._mend()
+            self.calms.append(await self.probes.calm(last_fault))
+            left = end - time.monotonic()
+
+    async def _strain(self, seconds: float, last_fault: str) -> None:
+        # Each period has other holders.
+        seed = self.options.seed + (len(self.calms) << 32)
         async with asyncio.TaskGroup() as tasks:
-            loads = [tasks.create_task(self.holders.work())]
+            loads = [tasks.create_task(Holders(self.journal, self.world.stores, self.world.balancer, seed).work())]
             # A hunt reads all resources every few seconds, so their number must not grow.
             if not self.options.mistakes:
-                loads.append(tasks.create_task(ShortLocks(self.world, self.journal, self.options.seed).work()))
-            await faults.inflict(self.world, self.journal, self.options.seed, self.options.seconds, over)
+                loads.append(tasks.create_task(ShortLocks(self.world, self.journal, seed).work()))
+            await self.schedule.inflict(seconds, last_fault)
             for load in loads:
                 load.cancel()
+
+    async def _mend(self) -> None:
+        for gate in self.world.gates:
+            await self.world.revive(gate)
+            # The last release has waits that don't end. The bound is for this build, also after what that one has left.
+            if gate.is_old:
+                log(f"{gate.name} is upgraded")
+                await self.world.stop(gate, SIGTERM)
+                await gate.start()
+        await health.restore(self.world)
+        log("all faults are mended")
 
 
 async def main(options: Options) -> None:

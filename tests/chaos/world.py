@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import Counter
+from signal import Signals
 
 from balancer import Balancer
 from checker import Finding, Kind
@@ -9,8 +10,9 @@ from etcd import Etcd
 from gates import Gate
 from network import Network
 from options import Options
-from process import call
+from process import Daemon, call, insist
 from records import Order
+from setting import PATIENCE
 from stores import KINDS
 
 
@@ -20,16 +22,14 @@ class World:
         self.old = options.old
         self.active = options.active
         self.network = Network()
-        self.etcd = Etcd(self.network)
-        programs = [[self.program] for _ in range(3)]
-        if self.old:
-            # This gate is upgraded and rolled back in turns, so the run also has times with new gates only.
-            programs[options.seed % 3].insert(0, self.old)
-        self.gates = [Gate(self.network.add(f"gate{number}"), own) for number, own in enumerate(programs, 1)]
+        self.etcd = Etcd(self.network, options.logins)
+        olds = [self.old if index == options.seed % 3 else None for index in range(3)]
+        self.gates = [Gate(self.network.add(f"gate{number}"), self.program, old) for number, old in enumerate(olds, 1)]
         self.balancer = Balancer([gate.host for gate in self.gates])
         self.stores = [KINDS[name](self.network.add(name)) for name in options.stores]
         self.faults: Counter[str] = Counter()
         self.findings: list[Finding] = []
+        self.repairing = asyncio.Lock()
 
     async def start(self) -> None:
         for gate in self.gates:
@@ -45,5 +45,14 @@ class World:
             self.findings.append(Finding(Kind.CRASH, f"{gate.name} has ended with the code {gate.process.returncode}"))
             await gate.start()
 
+    async def stop(self, gate: Gate, signal: Signals) -> None:
+        if not await gate.end(signal):
+            self.findings.append(Finding(Kind.STUCK, f"{gate.name} has not stopped within {PATIENCE} s"))
+
+    def servers(self) -> list[Daemon]:
+        """All that the gates need."""
+        of_etcd = [daemon for member in self.etcd.members for daemon in (member, member.relay)]
+        return of_etcd + [daemon for store in self.stores for daemon in (store.server, store.relay)]
+
     async def orders(self) -> dict[str, Order]:
-        return {store.name: await store.order() for store in self.stores}
+        return {store.name: await insist(store.order) for store in self.stores}

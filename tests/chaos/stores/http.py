@@ -2,6 +2,7 @@
 
 import asyncio
 import json
+from contextlib import closing
 
 from network import Host
 from process import Failure
@@ -81,12 +82,19 @@ class Http(Store):
         (FOLDER / "nginx.conf").write_text(CONFIG)
         await self.serve(*NOT_AS_ROOT, "nginx", "-e", "stderr", "-c", str(FOLDER / "nginx.conf"))
 
+    async def kill(self) -> None:
+        # Between a write and its line in the log, the order would lose that write.
+        await self.server.freeze()
+        await super().kill()
+
+    async def ping(self) -> None:
+        with closing(HttpClient(self.host.address, SERVER_PORT, (self.rare,), 0)) as client:
+            await client.open()
+            await client.read(0)
+
     async def read_order(self) -> Order:
         # nginx logs a request after its answer. It takes this one only when it has done that for all before it.
-        client = HttpClient(self.host.address, SERVER_PORT, (self.rare,), 0)
-        await client.open()
-        await client.read(0)
-        client.close()
+        await self.ping()
         order = Order({resource: [] for resource in self.resources})
         claims = {f"/{label(claim)}": claim for claim in self.claims}
         for line in whole_lines(ACCESS_LOG):

@@ -97,9 +97,12 @@ class Mysql(SqlStore):
             [*NOT_AS_ROOT, "mariadb-install-db", *OPTIONS, "--skip-test-db", "--auth-root-authentication-method=normal"]
         )
         users = ", ".join([ADMIN, *self.users()])
-        (FOLDER / "first.sql").write_text(f"CREATE DATABASE chaos;\nCREATE USER {users};\nGRANT ALL ON *.* TO {users};\n")
-        await self.serve(*NOT_AS_ROOT, "mariadbd", *OPTIONS, *SERVER_OPTIONS, f"--init-file={FOLDER}/first.sql")
-        await insist(lambda: self.administer("SELECT 1"))
+        first = FOLDER / "first.sql"
+        first.write_text(f"CREATE DATABASE chaos;\nCREATE USER {users};\nGRANT ALL ON *.* TO {users};\n")
+        await self.serve(*NOT_AS_ROOT, "mariadbd", *OPTIONS, *SERVER_OPTIONS, f"--init-file={first}")
+        await insist(self.ping)
+        # Each start runs this file.
+        first.write_text("")
         await self.administer(*SCHEMA, *LATCH, self.counters())
 
 

@@ -1,6 +1,11 @@
 """PostgreSQL. The trigger runs at the commit, so a paused transaction locks nothing."""
 
+import asyncio
+import os
 import struct
+from contextlib import suppress
+from pathlib import Path
+from signal import SIGINT, SIGKILL, SIGSTOP
 
 from process import Failure, call, insist
 from sandbox import NOT_AS_ROOT
@@ -20,6 +25,7 @@ SETTINGS = {
     # The default would leave files in /dev/shm.
     "dynamic_shared_memory_type": "mmap",
 }
+BLOCKED = "pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'DO%latch%'"
 SCHEMA = """
 CREATE TABLE counters (resource text PRIMARY KEY, places bigint);
 CREATE TABLE writes (resource text, number text);
@@ -79,7 +85,8 @@ class Postgres(SqlStore):
     client_kind = PostgresClient
     token_source = ("startup_option", "fencegate.token")
     no_idle_limit = "SET idle_in_transaction_session_timeout = 0"
-    count_blocked = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND query LIKE 'DO%latch%'"
+    count_blocked = f"SELECT count(*) FROM {BLOCKED}"
+    stop_signal = SIGINT
 
     async def start_server(self) -> None:
         await call([*NOT_AS_ROOT, "initdb", "--no-sync", "--no-locale", "-A", "trust", "-U", ADMIN, str(FOLDER)])
@@ -87,12 +94,41 @@ class Postgres(SqlStore):
         await self.serve(
             *NOT_AS_ROOT, "postgres", "-D", str(FOLDER), *(f"--{key}={value}" for key, value in SETTINGS.items())
         )
-        await insist(lambda: self.administer("SELECT 1"))
+        await insist(self.ping)
         await self.administer(SCHEMA, *LATCH, self.counters(), *(f"CREATE USER {user} SUPERUSER" for user in self.users()))
 
     async def add(self, resource: str) -> None:
         user = resource.removeprefix(self.families[0])
-        await self.administer(f"CREATE USER {user} SUPERUSER; INSERT INTO counters VALUES ('{resource}', 0)")
+        # A restart can have taken the answer to an earlier attempt.
+        if not await self.administer(f"SELECT 1 FROM counters WHERE resource = '{resource}'"):
+            await self.administer(f"CREATE USER {user} SUPERUSER; INSERT INTO counters VALUES ('{resource}', 0)")
+        await super().add(resource)
+
+    async def freeze_blocked(self) -> None:
+        """The sessions that wait for the latch then stay, whoever ends them, until the server is killed."""
+        for (pid,) in await self.administer(f"SELECT pid FROM {BLOCKED}"):
+            with suppress(ProcessLookupError):
+                os.kill(int(pid), SIGSTOP)
+
+    async def kill(self) -> None:
+        """Each session has a process of its own, which would go on without the server."""
+        await self.server.freeze()
+        children = _children(self.server.process.pid)
+        for pid in children:
+            os.kill(pid, SIGKILL)
+        await super().kill()
+        # The first process of the sandbox inherits them.
+        for pid in children:
+            await asyncio.to_thread(os.waitpid, pid, 0)
+
+
+def _children(parent: int) -> list[int]:
+    children = []
+    for name in filter(str.isdigit, os.listdir("/proc")):
+        with suppress(OSError):
+            if f"\nPPid:\t{parent}\n" in Path(f"/proc/{name}/status").read_text():
+                children.append(int(name))
+    return children
 
 
 def _values(row: bytes) -> list[str]:

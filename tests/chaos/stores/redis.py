@@ -1,11 +1,13 @@
 """Redis, behind a listener for its protocol or for plain TCP. Each resource is a stream."""
 
 import asyncio
+from contextlib import closing
 from typing import Any, ClassVar
 
 from network import Host
 from process import Failure
 from records import Effect, Order, family_of
+from setting import DATA
 
 from stores.store import (
     SERVER_PORT,
@@ -18,6 +20,16 @@ from stores.store import (
     forgetting_rule,
     label,
 )
+
+SETTINGS = {
+    "port": SERVER_PORT,
+    "protected-mode": "no",
+    "save": "",
+    "appendonly": "yes",
+    "appendfsync": "always",
+    # A rewrite has a process of its own, which would outlive a kill.
+    "auto-aof-rewrite-percentage": 0,
+}
 
 
 class PlainClient(Client):
@@ -83,7 +95,15 @@ class Redis(Store):
     has_pool = True
 
     async def start_server(self) -> None:
-        await self.serve("redis-server", "--port", str(SERVER_PORT), "--save", "", "--protected-mode", "no")
+        folder = DATA / self.name
+        folder.mkdir()
+        settings = SETTINGS | {"dir": folder}
+        await self.serve("redis-server", *(word for key, value in settings.items() for word in (f"--{key}", str(value))))
+
+    async def ping(self) -> None:
+        with closing(PlainClient(self.host.address, SERVER_PORT, (self.rare,), 0)) as client:
+            await client.open()
+            await client.read(0)
 
     async def read_order(self) -> Order:
         client, order = PlainClient(self.host.address, SERVER_PORT, (), 0), Order()

@@ -6,10 +6,12 @@ places are the order of the commits. The user's name selects the rule, and with 
 
 import asyncio
 from abc import abstractmethod
+from contextlib import ExitStack
 
 from network import Host
 from process import Failure
 from records import Effect, Order, family_of
+from setting import RESPONSE_TIMEOUT_MAX
 
 from stores.store import (
     SERVER_PORT,
@@ -102,10 +104,16 @@ class SqlStore(Store):
     async def lock_row(self) -> SqlClient:
         """Locks the latch until the client is closed."""
         client = self.client_kind(self.host.address, SERVER_PORT, (), 0)
-        await client.open()
-        for statement in (self.no_idle_limit, "BEGIN", "SELECT n FROM latch FOR UPDATE"):
-            await client.query(statement)
+        with ExitStack() as on_error:
+            on_error.callback(client.close)
+            await client.open()
+            for statement in (self.no_idle_limit, "BEGIN", "SELECT n FROM latch FOR UPDATE"):
+                await client.query(statement)
+            on_error.pop_all()
         return client
+
+    async def ping(self) -> None:
+        await self.administer("SELECT 1")
 
     async def has_blocked(self) -> bool:
         return await self.administer(self.count_blocked) != [["0"]]
@@ -126,7 +134,7 @@ class SqlStore(Store):
         orders = [forgetting_rule(family, {"user": "order*"}, "{user}", token) for family in self.families]
         return [
             self.listener(gate, self._rules(self.claims) + orders, response_timeout="5s", **own_user),
-            self.listener(gate, self._rules([self.slow]), response_timeout="10s", url=direct)
+            self.listener(gate, self._rules([self.slow]), response_timeout=f"{RESPONSE_TIMEOUT_MAX}s", url=direct)
             | {"name": f"{self.name}-slow", "bind": f"{gate.address}:{self.port + 1}"},
         ]
 

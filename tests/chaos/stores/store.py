@@ -5,6 +5,7 @@ import sys
 from abc import ABC, abstractmethod
 from asyncio import StreamReader, StreamWriter
 from pathlib import Path
+from signal import SIGKILL, SIGTERM, Signals
 from typing import Any, ClassVar
 
 from network import Host
@@ -68,6 +69,11 @@ class Store(ABC):
     lowered: ClassVar[str] = ""
     # Whether one connection can serve all of them.
     has_pool: ClassVar[bool] = False
+    # What stops the server cleanly, without a wait for its clients.
+    stop_signal: ClassVar[Signals] = SIGTERM
+
+    # It keeps each acknowledged write and its order, also if it is killed.
+    server: Daemon
 
     def __init__(self, host: Host) -> None:
         self.host = host
@@ -82,10 +88,10 @@ class Store(ABC):
         self.claims: list[Resources] = [*((resource,) for resource in self.resources), self.busy]
         self._arrivals = LOGS / f"{self.name}-arrivals.log"
         relay = [str(Path(__file__).parents[1] / "relay.py"), str(RELAY_PORT), str(SERVER_PORT), str(self._arrivals)]
-        self._relay = Daemon(f"{self.name}-relay", host.command(sys.executable, "-B", *relay))
+        self.relay = Daemon(f"{self.name}-relay", host.command(sys.executable, "-B", *relay))
 
     async def start(self) -> None:
-        await self._relay.start()
+        await self.relay.start()
         await self.start_server()
         await insist(self.order)
 
@@ -102,11 +108,21 @@ class Store(ABC):
 
     def treat(self, gate: Host, mode: str) -> None:
         """Tells the relay what to do with this gate's writes."""
-        assert self._relay.process.stdin
-        self._relay.process.stdin.write(f"{mode} {gate.address}\n".encode())
+        self.relay.say(f"{mode} {gate.address}")
+
+    def delay(self, gate: Host, seconds: float) -> None:
+        """In each direction."""
+        self.relay.say(f"{seconds} {gate.address}")
+
+    async def stop(self) -> None:
+        await self.server.end(self.stop_signal)
+
+    async def kill(self) -> None:
+        await self.server.end(SIGKILL)
 
     async def serve(self, *command: str) -> None:
-        await Daemon(self.name, self.host.command(*command)).start()
+        self.server = Daemon(self.name, self.host.command(*command))
+        await self.server.start()
 
     def listener(self, gate: Host, rules: list[Json], **upstream: str) -> Json:
         return {
@@ -119,6 +135,10 @@ class Store(ABC):
 
     @abstractmethod
     async def start_server(self) -> None: ...
+
+    @abstractmethod
+    async def ping(self) -> None:
+        """One small request on a new connection."""
 
     @abstractmethod
     async def read_order(self) -> Order: ...
