@@ -144,10 +144,13 @@ class Fault:
             if not has_arrived:
                 raise Failure("no statement has reached the database")
             self._note("old session that can't be ended", f"of {self.gate.name}, with a new holder at {other.name}")
-            await store.freeze_blocked()
-            await take_over(self.journal, store, [other.host], self.over, RESPONSE_TIMEOUT_MAX + 2 * SETTLE_AFTER)
-            await self._wait(SETTLE_AFTER)
-            await self.kill_store(store)
+            try:
+                await store.freeze_blocked()
+                await take_over(self.journal, store, [other.host], self.over, RESPONSE_TIMEOUT_MAX + 2 * SETTLE_AFTER)
+                await self._wait(SETTLE_AFTER)
+            finally:
+                # A frozen session would make new holders wait with good reason.
+                await self.kill_store(store)
 
     async def delay_writes(self) -> None:
         await self._relay("writes delayed", "delay")

@@ -74,12 +74,18 @@ class Daemon:
     async def freeze(self) -> None:
         """Stops the process at a moment at which all its threads wait."""
         for _ in range(200):
-            self.tell(signal.SIGSTOP)
-            if await self._all_threads_wait():
+            await self.suspend()
+            if self._all_threads_wait():
                 return
             self.tell(signal.SIGCONT)
             await asyncio.sleep(0.01)
         raise Failure(f"{self.name} is never idle")
+
+    async def suspend(self) -> None:
+        """Stops the process at any moment, and returns when all its threads have stopped."""
+        self.tell(signal.SIGSTOP)
+        while self._has_running_thread():
+            await asyncio.sleep(0.002)
 
     async def end(self, number: signal.Signals) -> bool:
         """False if the signal was not enough."""
@@ -91,11 +97,18 @@ class Daemon:
         await self.process.wait()
         return False
 
-    async def _all_threads_wait(self) -> bool:
-        threads = Path(f"/proc/{self.process.pid}/task")
+    def _has_running_thread(self) -> bool:
         try:
-            while any((thread / "stat").read_text().rpartition(") ")[2][0] not in "TZ" for thread in threads.iterdir()):
-                await asyncio.sleep(0.002)
-            return all(int((thread / "syscall").read_text().split()[0]) in _WAITS for thread in threads.iterdir())
+            return any(stat.rpartition(") ")[2][0] not in "TZ" for stat in self._of_threads("stat"))
+        except OSError:
+            # A thread has just ended. The others may still run.
+            return self.process.returncode is None
+
+    def _all_threads_wait(self) -> bool:
+        try:
+            return all(int(call.split()[0]) in _WAITS for call in self._of_threads("syscall"))
         except (OSError, ValueError):
             return False
+
+    def _of_threads(self, file: str) -> list[str]:
+        return [(thread / file).read_text() for thread in Path(f"/proc/{self.process.pid}/task").iterdir()]

@@ -3,6 +3,9 @@
 import math
 from dataclasses import dataclass, field
 from enum import Enum
+from itertools import pairwise
+
+from setting import DRAIN_TIMEOUT
 
 
 class Outcome(Enum):
@@ -91,7 +94,9 @@ class Recovery:
 
     @property
     def ended(self) -> float:
-        return self.requests[-1].ended
+        """The end of the last wait. Holders that are served at once after it only show how busy the machine is."""
+        waits = (own.ended for before, own in pairwise(self.requests) if _has_waited(before, own))
+        return max(waits, default=self.requests[0].ended)
 
     @property
     def seconds(self) -> float:
@@ -105,6 +110,10 @@ class Recovery:
         text = f"{self.resource}: {'served' if self.is_served else 'still not served'} after {self.seconds:.1f} s"
         failed = [request for request in self.requests if request.outcome is not Outcome.DONE]
         return f"{text}. At {failed[-1].ended:.3f}, {failed[-1]}: {failed[-1].detail}" if failed else text
+
+
+def _has_waited(before: Request, request: Request) -> bool:
+    return {before.outcome, request.outcome} != {Outcome.DONE} or request.ended - request.sent > DRAIN_TIMEOUT
 
 
 @dataclass(frozen=True)

@@ -6,6 +6,7 @@ No other holder is at work, and each gate gets a token of its own. Otherwise one
 import asyncio
 import math
 import time
+from collections.abc import Iterator
 from contextlib import closing
 from random import Random
 
@@ -21,8 +22,8 @@ from setting import PATIENCE, RECOVERY_BOUND
 from stores.store import SHARED, Store
 from world import World
 
-# How many short-lived resources begin in a second. All at once would measure the machine.
-SHORT_LIVED_RATE = 25
+# How many short-lived resources are tried at one time. All at once would overload the machine.
+SHORT_LIVED_MAX = 4
 
 
 class Probes:
@@ -44,11 +45,11 @@ class Probes:
         lasting = [(name, [store]) for store in stores for name in (*store.resources, *store.slow) if name != SHARED]
         async with health.watch(self.world) as self._hiccups, asyncio.TaskGroup() as tasks:
             probes = [tasks.create_task(self._probe(*resource)) for resource in (*lasting, (SHARED, stores))]
-            for name, store in self._short_lived():
-                probes.append(tasks.create_task(self._probe(name, [store])))
-                await asyncio.sleep(1 / SHORT_LIVED_RATE)
-        calm = Calm(last_fault, [probe.result() for probe in probes], self._hiccups)
-        log(f"calm: {len(probes)} resources, and the longest wait is that of {calm.longest()}")
+            untried = iter(self._short_lived())
+            turns = [tasks.create_task(self._probe_in_turn(untried)) for _ in range(SHORT_LIVED_MAX)]
+        recoveries = [probe.result() for probe in probes] + [own for turn in turns for own in turn.result()]
+        calm = Calm(last_fault, recoveries, self._hiccups)
+        log(f"calm: {len(recoveries)} resources, and the longest wait is that of {calm.longest()}")
         return calm
 
     def _short_lived(self) -> list[tuple[str, Store]]:
@@ -57,6 +58,15 @@ class Probes:
         self._probed.update(name for name, _ in new)
         locks = self.journal.locks
         return sorted(new, key=lambda own: (not locks[own[0]].waiting, -locks[own[0]].served_at))
+
+    async def _probe_in_turn(self, untried: Iterator[tuple[str, Store]]) -> list[Recovery]:
+        """Ends when a holder gives up, because hundreds of such waits would take hours."""
+        recoveries = []
+        for resource, store in untried:
+            recoveries.append(await self._probe(resource, [store]))
+            if not recoveries[-1].is_served:
+                break
+        return recoveries
 
     async def _probe(self, resource: str, stores: list[Store]) -> Recovery:
         """One holder after the other, until one isn't served."""
@@ -83,8 +93,7 @@ class Probes:
                     # The floor has passed its token while it waited.
                     line.holder = self.journal.grant(holder.store, holder.resources)
                 line.move(after(line.gate, gates))
-                # If hundreds of resources wait, their holders must not overload the gates.
-                await asyncio.sleep(1 if family_of(holder.resources[0]) else 0.2)
+                await asyncio.sleep(0.2)
                 requests.append(await line.send(TIMEOUT))
         return requests
 

@@ -13,7 +13,7 @@ WRITTEN_OFF = 5 + OWNER_TTL + SETTLE_AFTER
 RESPONSE_TIMEOUT_MAX = 10
 # The longest pause between two of a gate's attempts to reach etcd or a store.
 BACK_OFF_MAX = 2
-# For the logins of three gates, the turns that they leave to each other, and a few new holders in a row.
+# For the logins of three gates, the turns that they leave to each other, new connections, and a busy machine.
 SLACK = 10
 # This long after the last fault, each gate must have served a new holder of each resource.
 RECOVERY_BOUND = max(WRITTEN_OFF, RESPONSE_TIMEOUT_MAX + SETTLE_AFTER) + BACK_OFF_MAX + SLACK

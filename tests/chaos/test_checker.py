@@ -311,6 +311,14 @@ class RecoveryTest(unittest.TestCase):
         self.expect(Kind.STUCK)
         self.assertEqual(self.calm.longest().seconds, BOUND + 1)
 
+    def test_holders_that_are_served_at_once_add_nothing_but_a_slow_answer_does(self) -> None:
+        self.wait(0, BOUND)
+        requests = self.calm.recoveries[0].requests
+        requests.append(Request(0, "one", "gate3", ("a",), 2, True, BOUND, BOUND + 1, Outcome.DONE))
+        self.expect()
+        requests[-1].ended += 10
+        self.expect(Kind.STUCK)
+
     def test_a_gate_that_never_serves_is_named_with_its_reason(self) -> None:
         self.wait(0, 2 * BOUND, Outcome.REFUSED)
         self.expect(Kind.STUCK)

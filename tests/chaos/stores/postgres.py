@@ -112,7 +112,7 @@ class Postgres(SqlStore):
 
     async def kill(self) -> None:
         """Each session has a process of its own, which would go on without the server."""
-        await self.server.freeze()
+        await self.server.suspend()
         children = _children(self.server.process.pid)
         for pid in children:
             os.kill(pid, SIGKILL)
