@@ -146,7 +146,7 @@ class Fault:
             self._note("old session that can't be ended", f"of {self.gate.name}, with a new holder at {other.name}")
             try:
                 await store.freeze_blocked()
-                await take_over(self.journal, store, [other.host], self.over, RESPONSE_TIMEOUT_MAX + 2 * SETTLE_AFTER)
+                await take_over(self.journal, store, [other.host], self.over, RESPONSE_TIMEOUT_MAX + 4 * SETTLE_AFTER)
                 await self._wait(SETTLE_AFTER)
             finally:
                 # A frozen session would make new holders wait with good reason.

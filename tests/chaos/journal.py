@@ -34,6 +34,8 @@ class Lock:
     waits: list[float] = field(default_factory=list)
     # The longest time between two answers to the same holder.
     longest_gap: float = 0.0
+    # The gate of the latest request.
+    gate: Host | None = None
 
     def note_answer(self, token: int, now: float) -> None:
         if token == self.served:
@@ -87,6 +89,8 @@ class Line:
         number, resources = len(requests) + 1, holder.resources
         request = Request(number, holder.store.name, self.gate.name, resources, holder.token, not reads, time.time())
         requests[request.id] = request
+        for resource in resources:
+            self.journal.locks[resource].gate = self.gate
         try:
             async with asyncio.timeout(timeout + pause):
                 await self._exchange(request, pause)

@@ -74,6 +74,8 @@ class Probes:
         groups = [[gate] for gate in gates] if self.world.active == "all" else [gates]
         ways = [(store, group) for store in stores for group in groups]
         self.random.shuffle(ways)
+        # The latest holder's gate may know what the others wait for, so it comes last.
+        ways.sort(key=lambda way: self.journal.locks[resource].gate in way[1])
         # The holder that has kept its lock through the faults comes before the new ones.
         newest = self.journal.locks[resource].newest
         present = [newest] if newest and resource == stores[0].steady else []
