@@ -115,14 +115,16 @@ class Etcd:
             if "has been compacted" not in str(failure):
                 raise
 
-    async def fill(self) -> None:
-        """Writes until etcd raises its alarm."""
+    async def fill(self, over: asyncio.Event) -> bool:
+        """Writes until etcd raises its alarm. False if the faults are over first: on a busy machine it takes minutes."""
         for _ in range(4 * QUOTA // len(BALLAST)):
+            if over.is_set():
+                return False
             try:
                 await self._control("put", "ballast", text=BALLAST)
             except Failure as failure:
                 if "space exceeded" in str(failure):
-                    return
+                    return True
                 raise
         raise Failure("etcd doesn't get full")
 

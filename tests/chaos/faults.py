@@ -213,8 +213,8 @@ class Fault:
     async def fill_etcd(self) -> None:
         self.length = min(self.length, 6)
         try:
-            await insist(self.world.etcd.fill)
-            await self._last("etcd filled and cured", "all members")
+            if await insist(lambda: self.world.etcd.fill(self.over)):
+                await self._last("etcd filled and cured", "all members")
         finally:
             await insist(self.world.etcd.cure)
 
