@@ -6,7 +6,7 @@ No other holder is at work, and each gate gets a token of its own. Otherwise one
 import asyncio
 import math
 import time
-from collections.abc import Iterator
+from collections import deque
 from contextlib import closing
 from random import Random
 
@@ -18,12 +18,13 @@ from holders import TIMEOUT
 from journal import Holder, Journal, Line
 from network import Host
 from records import Calm, Hiccup, Outcome, Recovery, Request, family_of
-from setting import PATIENCE, RECOVERY_BOUND
+from setting import PATIENCE, RECOVERY_BOUND, WRITTEN_OFF
 from stores.store import SHARED, Store
 from world import World
 
-# How many short-lived resources are tried at one time. All at once would overload the machine.
-SHORT_LIVED_MAX = 4
+# How many short-lived resources are tried at one time, and how many while the machine is too busy for that.
+AT_ONCE = 16
+AT_ONCE_IF_BUSY = 4
 
 
 class Probes:
@@ -45,8 +46,8 @@ class Probes:
         lasting = [(name, [store]) for store in stores for name in (*store.resources, *store.slow) if name != SHARED]
         async with health.watch(self.world) as self._hiccups, asyncio.TaskGroup() as tasks:
             probes = [tasks.create_task(self._probe(*resource)) for resource in (*lasting, (SHARED, stores))]
-            untried = iter(self._short_lived())
-            turns = [tasks.create_task(self._probe_in_turn(untried)) for _ in range(SHORT_LIVED_MAX)]
+            untried = deque(self._short_lived())
+            turns = [tasks.create_task(self._probe_in_turn(untried, number)) for number in range(AT_ONCE)]
         recoveries = [probe.result() for probe in probes] + [own for turn in turns for own in turn.result()]
         calm = Calm(last_fault, recoveries, self._hiccups)
         log(f"calm: {len(recoveries)} resources, and the longest wait is that of {calm.longest()}")
@@ -59,14 +60,21 @@ class Probes:
         locks = self.journal.locks
         return sorted(new, key=lambda own: (not locks[own[0]].waiting, -locks[own[0]].served_at))
 
-    async def _probe_in_turn(self, untried: Iterator[tuple[str, Store]]) -> list[Recovery]:
-        """Ends when a holder gives up, because hundreds of such waits would take hours."""
+    async def _probe_in_turn(self, untried: deque[tuple[str, Store]], number: int) -> list[Recovery]:
+        """All turns end when a holder gives up, because hundreds of such waits would take hours."""
         recoveries = []
-        for resource, store in untried:
+        while untried:
+            if number >= AT_ONCE_IF_BUSY and self._is_busy():
+                await asyncio.sleep(1)
+                continue
+            resource, store = untried.popleft()
             recoveries.append(await self._probe(resource, [store]))
             if not recoveries[-1].is_served:
-                break
+                untried.clear()
         return recoveries
+
+    def _is_busy(self) -> bool:
+        return bool(self._hiccups) and time.time() < self._hiccups[-1].ended + WRITTEN_OFF
 
     async def _probe(self, resource: str, stores: list[Store]) -> Recovery:
         """One holder after the other, until one isn't served."""
