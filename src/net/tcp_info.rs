@@ -11,6 +11,8 @@ pub(crate) struct TcpInfo {
     pub is_alive: bool,
     /// Packets that were sent and are not acknowledged.
     pub unacknowledged: u32,
+    /// Bytes that the peer has acknowledged since the connection began.
+    pub acknowledged: u64,
     /// Bytes that the kernel has taken and has not sent.
     pub unsent: u32,
     /// How many probes in a row have got no answer.
@@ -33,15 +35,22 @@ impl TcpInfo {
             return Err(io::Error::last_os_error());
         }
         let [state, _, _, probes] = words[0].to_ne_bytes();
+        let halves = [words[30], words[31]].map(u32::to_ne_bytes);
         Ok(TcpInfo {
             is_alive: state != TCP_CLOSE,
             unacknowledged: words[6],
+            acknowledged: u64::from_ne_bytes(std::array::from_fn(|at| halves[at / 4][at % 4])),
             unsent: words[36],
             probes,
             since_sent: Duration::from_millis(words[11].into()),
             since_acknowledged: Duration::from_millis(words[14].into()),
             window: (len as usize == size_of_val(&words)).then_some(words[57]),
         })
+    }
+
+    /// Whether the kernel has bytes that the peer has not acknowledged, sent or not.
+    pub(crate) fn has_queue(&self) -> bool {
+        self.unacknowledged > 0 || self.unsent > 0
     }
 }
 

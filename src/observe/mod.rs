@@ -4,6 +4,7 @@
 //! addition. The text is made when a client asks for the metrics.
 
 mod counter;
+mod cuts;
 pub mod events;
 mod forgetting;
 mod histogram;
@@ -31,6 +32,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::{Metric, Registry, Unit};
 
 use self::counter::RequestCounter;
+pub(crate) use self::cuts::CutReason;
 pub use self::events::Events;
 pub(crate) use self::events::{UpstreamChange, UpstreamState};
 use self::forgetting::ForgettingMetrics;

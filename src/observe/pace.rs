@@ -15,6 +15,14 @@ pub(super) struct Second {
 }
 
 impl Second {
+    pub(super) const fn new() -> Second {
+        Second {
+            since: None,
+            used: 0,
+            left_out: 0,
+        }
+    }
+
     pub(super) fn is_over(&self, now: Instant) -> bool {
         self.since
             .is_none_or(|since| now.duration_since(since) >= Duration::from_secs(1))
@@ -33,6 +41,12 @@ impl Second {
         }
         room
     }
+
+    /// Counts a log line. `None` if it is to be left out, and else the number of lines left out before it.
+    pub(super) fn pass(&mut self, now: Instant, max: u32) -> Option<u64> {
+        let room = self.has_room(now, max);
+        room.then(|| std::mem::take(&mut self.left_out))
+    }
 }
 
 /// Lets one log line through in a second, and counts the others. Each place in the code that logs such a line
@@ -44,11 +58,7 @@ impl Pace {
     /// A place that has logged no line yet.
     #[must_use]
     pub const fn new() -> Pace {
-        Pace(Mutex::new(Second {
-            since: None,
-            used: 0,
-            left_out: 0,
-        }))
+        Pace(Mutex::new(Second::new()))
     }
 
     /// The number of lines that were left out since the last one, or `None` if this line is to be left out
@@ -59,9 +69,7 @@ impl Pace {
     }
 
     fn at(&self, now: Instant) -> Option<u64> {
-        let mut second = self.0.lock();
-        let room = second.has_room(now, 1);
-        room.then(|| std::mem::take(&mut second.left_out))
+        self.0.lock().pass(now, 1)
     }
 }
 

@@ -139,7 +139,7 @@ impl Watched {
         } else if info.unsent > 0 && !std::mem::replace(&mut self.probes_often, true) {
             probe_every(socket, self.silence.patience / 6);
         }
-        info.unacknowledged > 0 || info.unsent > 0
+        info.has_queue()
     }
 }
 
