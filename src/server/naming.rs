@@ -11,6 +11,7 @@ use super::names::{Entry, Names};
 use super::proof::Proof;
 use super::reload::warn_of_old_names;
 use super::rollout::{Agreed, Rollout};
+use crate::base::pause::Pause;
 use crate::gate::Config;
 use crate::marks::keeper::CurrentKeeper;
 use crate::marks::ledger::etcd::Agent;
@@ -107,15 +108,17 @@ impl Naming {
 
     /// Lets this gate join the other active ones, and repeats a save that has failed, until the task is aborted.
     pub(super) async fn maintain(naming: Arc<Mutex<Naming>>) {
+        let mut retry = etcd_retry();
         while !aside(Arc::clone(&naming).lock_owned().await, Naming::introduce)
             .await
             .1
         {
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(retry.next()).await;
         }
-        let mut pause = PERIOD;
+        let mut pause = Pause::new(PERIOD, PAUSE_MAX);
+        let mut wait = PERIOD;
         loop {
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(wait).await;
             let mut naming = Arc::clone(&naming).lock_owned().await;
             naming.rollout.iter_mut().for_each(Rollout::warn_of_older_gates);
             let Some(forget) = naming.unsaved.filter(|_| naming.current_keeper.get().is_owner()) else {
@@ -123,9 +126,10 @@ impl Naming {
             };
             let (_, failure) = aside(naming, move |naming| naming.save(forget)).await;
             if failure.is_some() {
-                pause = PAUSE_MAX.min(2 * pause);
+                wait = pause.next();
             } else {
-                pause = PERIOD;
+                pause.reset();
+                wait = PERIOD;
                 tracing::info!("the names of the resources are saved now");
             }
         }
@@ -194,6 +198,10 @@ pub(super) async fn aside<T: Send + 'static>(
         .unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()))
 }
 
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// The pauses between attempts to read the names from etcd. The gate doesn't serve meanwhile, so they stay short.
+pub(super) fn etcd_retry() -> Pause {
+    Pause::new(Duration::from_millis(100), Duration::from_secs(1))
+}
+
 const PERIOD: Duration = Duration::from_secs(2);
-const PAUSE_MAX: Duration = Duration::from_secs(30);
+const PAUSE_MAX: Duration = Duration::from_secs(20);

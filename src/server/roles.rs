@@ -102,10 +102,10 @@ impl Drop for Renewal {
 }
 
 async fn keep_renewing(listener: Arc<str>, role: Arc<Role>, hurry: Arc<Notify>, successful: Gauge) {
-    let (listener, mut failures) = (&*listener, 0u32);
+    let (listener, mut retry, mut has_failed) = (&*listener, Role::retry(), false);
     loop {
-        if role.has_had_keys() || failures > 0 {
-            let due = role.due(failures);
+        if role.has_had_keys() || has_failed {
+            let due = role.due(has_failed.then(|| retry.next()));
             // Neither branch loses anything: both only end the pause.
             tokio::select! {
                 () = due.reached() => {}
@@ -114,11 +114,10 @@ async fn keep_renewing(listener: Arc<str>, role: Arc<Role>, hurry: Arc<Notify>, 
         }
         let renewed = role.renew().await;
         successful.set(renewed.is_ok().into());
-        failures = if renewed.is_ok() {
-            0
-        } else {
-            failures.saturating_add(1)
-        };
+        has_failed = renewed.is_err();
+        if !has_failed {
+            retry.reset();
+        }
         let seconds_left = role.left().map(|left| left.as_secs());
         match renewed {
             Ok(()) => tracing::info!(

@@ -12,7 +12,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
 use super::core::{Cores, Message};
-use super::naming::{Naming, RETRY_PAUSE, aside};
+use super::naming::{Naming, aside, etcd_retry};
 use super::proof::Proof;
 use super::store::{hold_of, without_memos};
 use super::{Failure, end_hold};
@@ -85,6 +85,7 @@ impl Tenures {
 
     /// Takes over the names that other gates have used. `None` if the tenure ends before etcd answers.
     async fn recall_names(&self, ledger: &EtcdLedger) -> Result<Option<OwnedMutexGuard<Naming>>, MemoError> {
+        let mut retry = etcd_retry();
         while ledger.over().is_none() {
             match aside(Arc::clone(&self.naming).lock_owned().await, Naming::recall).await {
                 (naming, Ok(())) => return Ok(Some(naming)),
@@ -93,7 +94,7 @@ impl Tenures {
                 }
                 (_, Err(unreadable)) => return Err(unreadable),
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            tokio::time::sleep(retry.next()).await;
         }
         Ok(None)
     }

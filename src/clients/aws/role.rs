@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::process::Messages;
 use super::source::{ATTEMPT_MAX, KeysError, Source};
+use crate::base::pause::Pause;
 
 #[derive(Debug)]
 pub(crate) struct Role {
@@ -83,10 +84,14 @@ impl Role {
         fetched.map(drop)
     }
 
-    /// The time of the next attempt, after so many failures in a row.
-    pub fn due(&self, failures: u32) -> Due {
-        let random = getrandom::u32().unwrap_or_default();
-        let pause = pause(self.left(), failures, f64::from(random) / f64::from(u32::MAX));
+    /// The pauses after attempts that fail. None is longer than 10 s.
+    pub fn retry() -> Pause {
+        Pause::new(2 * PAUSE_MIN, Duration::from_secs(6))
+    }
+
+    /// The time of the next attempt. After a failure, `retry` is the next pause of [`Role::retry`].
+    pub fn due(&self, retry: Option<Duration>) -> Due {
+        let pause = pause(self.left(), retry);
         Due(SystemTime::now() + pause, Instant::now() + pause)
     }
 
@@ -154,19 +159,19 @@ impl Due {
     }
 }
 
-/// Keys are renewed before half of their life is over. `jitter`, from 0 to 1, keeps several gates apart.
-fn pause(left: Option<Duration>, failures: u32, jitter: f64) -> Duration {
-    let longest = match failures {
-        0 => left.map_or(PAUSE_MAX, |left| (left / 2).min(PAUSE_MAX)),
-        _ => {
-            let backoff = PAUSE_MIN
-                .saturating_mul(2u32.saturating_pow(failures))
-                .min(BACKOFF_MAX);
+/// Keys are renewed before half of their life is over. The jitter keeps several gates apart.
+fn pause(left: Option<Duration>, retry: Option<Duration>) -> Duration {
+    let pause = match retry {
+        None => {
+            let longest = left.map_or(PAUSE_MAX, |left| (left / 2).min(PAUSE_MAX));
+            longest * 3 / 4 + Pause::jittered(longest / 6)
+        }
+        Some(retry) => {
             let left = left.filter(|left| !left.is_zero());
-            left.map_or(backoff, |left| backoff.min(left / 4))
+            left.map_or(retry, |left| retry.min(left / 4))
         }
     };
-    longest.max(PAUSE_MIN).mul_f64(1.0 - jitter / 4.0)
+    pause.max(PAUSE_MIN)
 }
 
 const ATTEMPT_MIN: Duration = Duration::from_secs(5);
@@ -174,7 +179,6 @@ const MARGIN_MAX: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// Also keys without an end are fetched again, because somebody may have replaced them at the source.
 const PAUSE_MAX: Duration = Duration::from_mins(30);
-const BACKOFF_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
@@ -208,18 +212,16 @@ mod tests {
 
     #[test]
     fn attempts_back_off_and_come_closer_near_the_end() {
-        let ms = |left: Option<u64>, failures, jitter| {
-            pause(left.map(Duration::from_secs), failures, jitter).as_millis()
-        };
-        assert_eq!(
-            [ms(Some(4), 0, 0.0), ms(Some(4), 0, 1.0), ms(None, 0, 0.0)],
-            [2000, 1500, 1_800_000]
+        let ms = |left: Option<u64>, retry| pause(left.map(Duration::from_secs), retry).as_millis();
+        assert!((1500..=2000).contains(&ms(Some(4), None)));
+        assert!((1_350_000..=1_800_000).contains(&ms(None, None)));
+        let mut retry = Role::retry();
+        let pauses = [(); 9].map(|()| ms(Some(0), Some(retry.next())));
+        assert!(
+            pauses[0] < 750 && (3000..10_000).contains(&pauses[8]),
+            "{pauses:?}"
         );
-        assert_eq!(
-            [1, 2, 3, u32::MAX].map(|failures| ms(Some(0), failures, 0.0)),
-            [500, 1000, 2000, 10_000]
-        );
-        assert_eq!([ms(Some(8), 9, 0.0), ms(Some(0), 0, 0.0)], [2000, 250]);
+        assert_eq!([ms(Some(8), Some(retry.next())), ms(Some(0), None)], [2000, 250]);
     }
 
     #[tokio::test(start_paused = true)]

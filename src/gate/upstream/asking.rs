@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 
+use crate::base::pause::Pause;
 use crate::config::Url;
 
 /// A server, and the gate's own login there.
@@ -91,8 +92,10 @@ pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
             Err(_given_up) => silent(),
         };
         let pause = match answer {
-            Err(PollError::Refuses(_)) => times.pause * REFUSED_PAUSES,
-            _ => times.pause,
+            Err(PollError::Refuses(_)) => Pause::jittered(times.pause * REFUSED_PAUSES),
+            // It doesn't grow, because this server may be the next primary.
+            Err(PollError::Down | PollError::Silent(_)) => Pause::jittered(times.pause),
+            Ok(_) => times.pause,
         };
         if answers
             .send((label.clone(), Polled { answer, asked_at }))

@@ -16,6 +16,7 @@ use zookeeper_client::Error;
 use super::link::{Layout, Link, SHORT_SESSION, Search};
 use super::{Ensemble, settings, trouble_of};
 use crate::base::clock::boot_now;
+use crate::base::pause::Pause;
 use crate::locks::servers::PATIENCE;
 use crate::locks::{OBSERVER_TTL, Trouble, random_id};
 
@@ -252,7 +253,7 @@ impl Shared {
         };
         loop {
             match search.run(link.host + 1).await {
-                Err(Trouble::Away(_)) => sleep(self.pace.beat).await,
+                Err(Trouble::Away(_)) => sleep(Pause::jittered(self.pace.beat)).await,
                 moved => return moved,
             }
         }

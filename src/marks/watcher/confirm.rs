@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::{Service, Task};
 use crate::base::Token;
+use crate::base::pause::Pause;
 use crate::locks::{LockState, Observer, Trouble};
 
 /// Does the holder of this lock have this token?
@@ -22,6 +23,7 @@ pub struct Question {
 /// Answers questions until the task is ended.
 pub async fn run(service: Arc<Service>, mut questions: mpsc::Receiver<Question>) {
     let (mut observer, mut open) = (None, Vec::new());
+    let mut retry = Pause::new(RETRY_FIRST, RETRY_MAX);
     loop {
         // Without questions it asks about no lock. That keeps the connection and the service's health fresh.
         let began = Instant::now();
@@ -32,6 +34,11 @@ pub async fn run(service: Arc<Service>, mut questions: mpsc::Receiver<Question>)
         }
         service.note(Task::Confirm, &outcome);
         open.clear();
+        match outcome {
+            Ok(()) => retry.reset(),
+            // The questions that come meanwhile share the next attempt.
+            Err(_) => sleep(retry.next()).await,
+        }
         let _is_quiet = timeout(QUIET_MAX, questions.recv_many(&mut open, super::QUESTIONS_MAX)).await;
         open.retain(|question| !question.answer.is_closed());
         open.sort_unstable_by(|a, b| a.lock.cmp(&b.lock));
@@ -103,4 +110,6 @@ async fn judge(observer: &mut dyn Observer, open: &mut Vec<Question>) -> Result<
 }
 
 const AT_ONCE: Duration = Duration::from_millis(500);
+const RETRY_FIRST: Duration = Duration::from_millis(25);
+const RETRY_MAX: Duration = Duration::from_millis(500);
 const QUIET_MAX: Duration = Duration::from_secs(5);

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{PAGE, Service, Task};
 use crate::base::Token;
+use crate::base::pause::Pause;
 use crate::locks::{Changes, LockState, Observer, Trouble};
 use crate::marks::keeper::{CurrentKeeper, Keeper, LockNews};
 use crate::observe::paced;
@@ -28,12 +29,14 @@ pub async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
                 next_read: Instant::now(),
             };
             let mut observer = None;
+            let mut retry = Pause::new(PAUSE, RETRY_MAX);
             let watching = async {
                 while Arc::ptr_eq(&keeper, &current_keeper.get()) {
                     let outcome = watch.step(&mut observer).await;
                     service.note(Task::Watch, &outcome);
-                    if outcome.is_err() {
-                        sleep(2 * PAUSE).await;
+                    match outcome {
+                        Ok(()) => retry.reset(),
+                        Err(_) => sleep(retry.next()).await,
                     }
                 }
             };
@@ -258,5 +261,6 @@ impl LockWatch<'_> {
 }
 
 const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_MAX: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 const REREAD_PAUSE_MIN: Duration = Duration::from_secs(30);

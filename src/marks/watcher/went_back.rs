@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::Service;
 use super::survey::above;
 use crate::base::Token;
+use crate::base::pause::Pause;
 use crate::locks::{LockState, Observer};
 use crate::marks::keeper::{CurrentKeeper, Keeper};
 use crate::net::task::spawn_blocking;
@@ -56,6 +57,7 @@ impl Evidence {
 /// Looks whenever this instance is the owner, until the task is ended.
 pub(super) async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper>) {
     let (mut observer, mut went_back) = (None, false);
+    let mut retry = Pause::new(PAUSE, RETRY_MAX);
     loop {
         let keeper = current_keeper.get();
         let mut outcome = Ok(None);
@@ -73,10 +75,14 @@ pub(super) async fn run(service: Arc<Service>, current_keeper: Arc<CurrentKeeper
             Ok(sign) => {
                 went_back = sign.is_some();
                 service.metrics.locks.note_went_back(&service.config.name, sign);
+                retry.reset();
+                sleep(PAUSE).await;
             }
-            Err(error) => tracing::debug!(%error, "the marks can't be compared with their lock service now"),
+            Err(error) => {
+                tracing::debug!(%error, "the marks can't be compared with their lock service now");
+                sleep(retry.next()).await;
+            }
         }
-        sleep(PAUSE).await;
     }
 }
 
@@ -168,6 +174,7 @@ fn has_other_cause(keeper: &Keeper, resource: &str) -> bool {
 }
 
 const PAUSE: Duration = Duration::from_secs(1);
+const RETRY_MAX: Duration = Duration::from_secs(4);
 /// A command, or a server during a failover, may name an earlier holder for a moment.
 const LOOKS: u8 = 3;
 const SUSPECTS_MAX: usize = 32;
