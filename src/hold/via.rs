@@ -8,6 +8,7 @@
 mod caught;
 mod evidence;
 mod failure;
+mod finishing;
 mod handshake;
 mod http;
 mod lib_pq;
@@ -275,9 +276,12 @@ impl Ports {
             return;
         }
         say!("the command has ended; waiting until the gate has got all its writes");
-        if timeout(FINISH_MAX, join(&mut connections)).await.is_err() {
-            say!("the gate has not ended its connections, although the command has; they are closed now");
-            connections.shutdown().await;
+        tokio::select! {
+            () = join(&mut connections) => {}
+            () = self.nodes.finish_limit.reached() => {
+                say!("the gate has not ended its connections, although the command has; they are closed now");
+                connections.shutdown().await;
+            }
         }
     }
 
@@ -423,5 +427,3 @@ impl Port {
 const TLS_HANDSHAKE: u8 = 0x16;
 const NO_TLS: &str = "the local port has no TLS; turn TLS off in the client, or let its TLS pass with \
     --catch HOST:PORT=tcp://GATE:PORT/RESOURCE";
-/// Some gates don't end a connection after its client has.
-const FINISH_MAX: Duration = Duration::from_secs(30);

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::finishing::FinishLimit;
 use super::{Port, Purpose, accept, handshake, http, listen};
 use crate::endpoint::{Endpoint, UrlError};
 
@@ -21,6 +22,7 @@ pub(super) struct NodePorts {
     accepting: Mutex<Option<JoinSet<()>>>,
     pub(super) connections: Arc<Mutex<JoinSet<()>>>,
     pub(super) finishing: watch::Receiver<bool>,
+    pub(super) finish_limit: FinishLimit,
 }
 
 /// Why a listener gets no local port.
@@ -44,6 +46,7 @@ impl NodePorts {
             accepting: Mutex::new(Some(JoinSet::new())),
             connections: Arc::clone(connections),
             finishing,
+            finish_limit: FinishLimit::default(),
         }
     }
 

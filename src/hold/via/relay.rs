@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
@@ -77,8 +78,16 @@ pub(super) async fn relay<D: Dialect>(
     client: Link,
     gate: Link,
 ) -> End {
+    let socket = gate.stream.tcp_socket().map(AsRawFd::as_raw_fd);
     let (mut requests, mut answers) = OneWay::pair(client, gate);
-    let (end, closing) = forward(dialect, &session, &mut requests, &mut answers).await;
+    // SAFETY: these two own the socket, and outlive its use below.
+    let socket = socket.map(|socket| unsafe { BorrowedFd::borrow_raw(socket) });
+    let nodes = &session.port.nodes;
+    let (end, closing) = tokio::select! {
+        biased;
+        ended = forward(dialect, &session, &mut requests, &mut answers) => ended,
+        never = nodes.finish_limit.follow(socket, nodes.finishing.clone()) => match never {},
+    };
     drop(session);
     if matches!(closing, Closing::InOrder) {
         let (client, gate) = OneWay::unpair(requests, answers);

@@ -1,0 +1,53 @@
+//! How long the connections may take after the command has ended. The time doesn't run out while a gate still reads
+//! what the command has sent.
+
+use std::convert::Infallible;
+use std::os::fd::BorrowedFd;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{sleep, sleep_until};
+
+use crate::net::{SlowReader, TcpInfo};
+
+/// The time until which a gate counts as reading. All connections share it.
+#[derive(Default)]
+pub(super) struct FinishLimit(Mutex<Option<Instant>>);
+
+impl FinishLimit {
+    /// Waits for [`FINISH_MAX`], and then for as long as a gate reads.
+    pub(super) async fn reached(&self) {
+        sleep(FINISH_MAX).await;
+        while let Some(until) = self.extended() {
+            sleep_until(until.into()).await;
+        }
+    }
+
+    fn extended(&self) -> Option<Instant> {
+        self.0.lock().filter(|until| *until > Instant::now())
+    }
+
+    /// Extends the limit while this gate reads.
+    pub(super) async fn follow(
+        &self,
+        gate: Option<BorrowedFd<'_>>,
+        mut finishing: watch::Receiver<bool>,
+    ) -> Infallible {
+        let _has_ended = finishing.wait_for(|finishing| *finishing).await.is_ok();
+        let mut reader = SlowReader::default();
+        loop {
+            sleep(LOOK_AGAIN).await;
+            let info = gate.and_then(|socket| TcpInfo::of(socket).ok());
+            // A gate has large buffers, as a client has.
+            if reader.client_reads(info, FINISH_MAX) {
+                let mut until = self.0.lock();
+                *until = (*until).max(Some(reader.deadline(Instant::now())));
+            }
+        }
+    }
+}
+
+/// Some gates don't end a connection after its client has.
+const FINISH_MAX: Duration = Duration::from_secs(30);
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
