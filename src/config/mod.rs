@@ -72,6 +72,7 @@ pub(crate) use self::role::{CommandWord, WebIdentityKeys};
 pub use self::rule::{
     AllowKeys, FormatKeys, ReadRule, TermKeys, TokenExpression, UnmatchedKeys, build_rules, fences_of,
 };
+pub(crate) use self::rule::{Drain, build_rules_with};
 pub use self::secret::{in_file, read_secret};
 pub(crate) use self::sentinels::{SentinelAccess, SentinelKeys};
 pub(crate) use self::several::{DatabaseUrl, RedisUrl, Several};

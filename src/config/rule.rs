@@ -35,7 +35,7 @@ section! {
         /// enforce would have refused.
         mode: Choice<Mode> = "enforce",
         /// How long a request with a higher token may wait until older writes have ended. If left out,
-        /// settle_after plus 5s.
+        /// settle_after plus 5s. With commit_point: first_byte, the listener's idle_timeout is added.
         drain_timeout: Optional<Span> => "65s",
         /// A mark that nobody has used for this long is deleted, and a floor rises to it: on resources
         /// without a mark, lower tokens are stale. Only for tokens that grow across all locks. It must be longer
@@ -143,23 +143,23 @@ impl FormatKeys {
 }
 
 impl TermKeys {
-    fn build(&self, reader: &mut Reader, index: usize, settle_after: Duration) -> RuleTerms {
+    fn build(&self, reader: &mut Reader, index: usize, drain: Drain) -> RuleTerms {
         RuleTerms {
             name: self.name.as_str().into(),
             index,
             allow: self.allow.clone(),
             missing: self.missing,
             mode: self.mode,
-            drain_timeout: self.checked_drain_timeout(reader, settle_after),
+            drain_timeout: self.checked_drain_timeout(reader, drain),
             ..RuleTerms::default()
         }
     }
 
-    /// How long a request may wait for older writes. `settle_after` is how long a lost write may still take
-    /// effect.
-    fn checked_drain_timeout(&self, reader: &mut Reader, settle_after: Duration) -> Duration {
+    /// How long a request may wait for older writes.
+    fn checked_drain_timeout(&self, reader: &mut Reader, drain: Drain) -> Duration {
+        let Drain { stall, settle_after } = drain;
         let Some(drain_timeout) = self.drain_timeout else {
-            let patience = settle_after.saturating_add(DRAIN_MARGIN);
+            let patience = stall.saturating_add(settle_after).saturating_add(DRAIN_MARGIN);
             reader.imply(&self.places, "drain_timeout", show_duration(patience));
             return patience;
         };
@@ -197,7 +197,16 @@ impl TermKeys {
     }
 }
 
-/// How much longer than `settle_after` a new holder may wait. It covers the write to the store, and the time
+/// What an older holder can make a new one wait for, one after the other.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Drain {
+    /// How long it may pause in a write that the gate doesn't cut.
+    pub(crate) stall: Duration,
+    /// How long a lost write may still take effect.
+    pub(crate) settle_after: Duration,
+}
+
+/// How much longer than that a new holder may wait. It covers the write to the store, and the time
 /// between two looks at the clock.
 const DRAIN_MARGIN: Duration = Duration::from_secs(5);
 
@@ -221,6 +230,18 @@ pub fn build_rules<K, F: Clone, R: AnyRule>(
     read: &[ReadRule<K, F>],
     build: impl Fn(&K, Box<[F]>, RuleTerms) -> R,
 ) -> (Vec<R>, Vec<(At, Fenced)>) {
+    let stall = Duration::ZERO;
+    build_rules_with(reader, listener, Drain { stall, settle_after }, read, build)
+}
+
+/// The same for a listener that doesn't cut every write of an older holder.
+pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
+    reader: &mut Reader,
+    listener: &ListenerKeys,
+    drain: Drain,
+    read: &[ReadRule<K, F>],
+    build: impl Fn(&K, Box<[F]>, RuleTerms) -> R,
+) -> (Vec<R>, Vec<(At, Fenced)>) {
     if !listener.places.has("rules") {
         let message = format!("{} has no rules: nothing is fenced", listener.places.name());
         reader.warn(listener.places.at, message);
@@ -237,7 +258,7 @@ pub fn build_rules<K, F: Clone, R: AnyRule>(
             reader.problem(terms.places.value("name"), message);
         }
         let values = one.fences.iter().map(|fence| fence.value.clone()).collect();
-        let rule = build(&one.keys, values, terms.build(reader, index, settle_after));
+        let rule = build(&one.keys, values, terms.build(reader, index, drain));
         terms.check_forgetting(reader);
         for (placed, mut fence) in one.fences.iter().zip(rule.fences()) {
             fence.shape.forget_after = terms.forget_after;

@@ -8,6 +8,7 @@ mod guides;
 mod hosted;
 mod init;
 mod moving_names;
+mod paused_upload;
 mod roles;
 mod second_job;
 mod strict;

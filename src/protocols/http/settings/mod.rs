@@ -6,6 +6,7 @@ mod warnings;
 mod words;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use self::rule::RuleKeys;
 use self::s3::S3Keys;
@@ -14,8 +15,8 @@ use super::answer::Answer;
 use super::credentials::{CredentialKeys, Login, is_credential_field};
 use super::site::Site;
 use crate::config::{
-    Choice, Configured, Count, Credentials, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys, Optional,
-    Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules, settle_after,
+    Choice, Configured, Count, Credentials, Drain, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys,
+    Optional, Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules_with, settle_after,
 };
 use crate::decide::rules::{Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
 use crate::{section, words};
@@ -159,7 +160,7 @@ section! {
         /// How large the head of a request may be.
         max_header_bytes: HeadSize = "64KiB",
         /// How long a client may pause between two requests, while it sends a body, and while it reads an
-        /// answer.
+        /// answer. A reader may pause so long for each 512KiB that its connection has carried, up to ten times.
         idle_timeout: Positive = "60s",
         /// How many requests may wait for older writes at the same time.
         max_waiting: Count = "1024",
@@ -228,7 +229,13 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
         .listener(reader, ALPN, &backend.shared, &backend.url, settle_after)?;
     check_safe_methods(reader, &keys);
     let read = keys.rules.as_deref().unwrap_or_default();
-    let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
+    // A paused upload that can't be cut lasts until `idle_timeout`, and only then does its doubt begin.
+    let stall = match backend.commit_point {
+        CommitPoint::FirstByte => keys.limits.idle_timeout,
+        CommitPoint::LastByte => Duration::ZERO,
+    };
+    let drain = Drain { stall, settle_after };
+    let (mut rules, fences) = build_rules_with(reader, &keys.listener, drain, read, RuleKeys::build);
     if let Some(credentials) = &backend.credentials {
         Arc::make_mut(&mut listener).role = credentials.current().role();
         if listener.role.is_none() || keys.listener.check_borrowers(reader, &backend.places) {
