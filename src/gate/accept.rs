@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use super::{Gate, Origin, Protocol};
 use crate::base::Idle;
 use crate::net::Stream;
+use crate::observe::CutReason;
 
 impl<P: Protocol> Gate<P> {
     /// Makes the TLS handshake, if the listener has TLS. `None` if it fails or takes longer than `patience`,
@@ -36,7 +37,10 @@ impl<P: Protocol> Gate<P> {
         let why = match tokio::time::timeout(patience, self.listener.tls.as_ref()?.accept(socket)).await {
             Ok(Ok(stream)) => return Some(stream),
             Ok(Err(error)) => error.to_string(),
-            Err(_elapsed) => "it did not end in time".to_owned(),
+            Err(_elapsed) => {
+                CutReason::LateHandshake.log(&self.listener.name, origin.client());
+                "it did not end in time".to_owned()
+            }
         };
         self.note_failed_handshake(origin.peer, origin.announced.map(|client| client.ip()), &why);
         None

@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{Io, Stream};
+use super::{Io, Stream, TcpInfo};
 use crate::base::Buf;
 
 /// A stream, and bytes that were read from it before.
@@ -22,6 +22,11 @@ impl Duplex {
     #[must_use]
     pub fn new(stream: Stream, inbox: Buf) -> Duplex {
         Duplex { stream, inbox }
+    }
+
+    /// See [`Stream::tcp_info`].
+    pub(crate) fn tcp_info(&self) -> Option<TcpInfo> {
+        self.stream.tcp_info()
     }
 
     /// The stream alone. Bytes that were read and not taken are thrown away.

@@ -17,19 +17,24 @@ pub(crate) enum CutReason {
     Idle,
     #[error("the client read its answer too slowly for a new holder, who waits for its end")]
     DelaysHolder,
-    #[error("the client did not read a message of the gate within 10s")]
+    #[error("the client did not read an answer of the gate's own within 10s")]
     MessageUnread,
     #[error("the backend's answer did not go on within upstream.response_timeout")]
     AnswerPaused,
     #[error("the backend's answer broke off")]
     AnswerBroke,
-    /// With the name of the limit.
-    #[error("the TLS handshake did not end within {0}")]
-    LateHandshake(&'static str),
+    #[error("the request's body is malformed, or stopped for longer than limits.idle_timeout")]
+    RequestBroke,
+    #[error(
+        "the TLS handshake did not end within limits.header_timeout (a database: limits.login_timeout; Redis: 10s)"
+    )]
+    LateHandshake,
     #[error("HTTP/2's preface or a head did not come within limits.header_timeout")]
     LateHead,
-    #[error("a head of HTTP/2 is malformed, or far above limits.max_header_bytes")]
+    #[error("a head of HTTP/2 is far above limits.max_header_bytes, or 1,024 heads have a fragment")]
     BadHead,
+    #[error("the client has broken a rule of HTTP/2, or a fixed limit on its frames")]
+    BadFrames,
     #[error("the client has reset more than 100 streams of HTTP/2, and more than half of all")]
     TooManyResets,
     #[error("a stream of HTTP/2 was refused, because 256 others still run on its connection")]

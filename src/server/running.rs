@@ -376,7 +376,11 @@ impl Running {
         }
         let cut = self.cores.connections();
         if cut > 0 {
-            tracing::warn!(connections = cut, "connections that had not ended are closed now");
+            tracing::warn!(
+                connections = cut,
+                ?shutdown_timeout,
+                "connections that had not ended are closed now"
+            );
         }
         self.cores.tell(|| Message::Abort);
         self.cores.join().await;

@@ -40,6 +40,7 @@ mod rules;
 mod set_mysql;
 mod set_postgres;
 mod set_random;
+mod slow_peers;
 mod tls;
 mod transactions;
 mod transactions_faults;

@@ -28,6 +28,7 @@ mod rules;
 mod s3;
 mod second_places;
 mod signed_chunks;
+mod slow_peers;
 pub mod standby;
 mod staying_up;
 mod stopping;

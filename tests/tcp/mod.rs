@@ -10,4 +10,5 @@ mod random_sessions;
 mod real_programs;
 mod sessions;
 mod silent_address;
+mod slow_peers;
 mod standby;

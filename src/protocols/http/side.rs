@@ -7,17 +7,18 @@
 use std::future::Future;
 use std::io;
 use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use super::Gate;
 use super::answer::{Answer, Reply};
 use super::request::Facts;
 use super::spliced::Unread;
 use crate::base::Buf;
-use crate::net::Stream;
+use crate::net::{SlowReader, Stream};
 use crate::wire::http1::{Framing, ResponseHead};
 
 /// A request and its answer, as the client sends and gets them.
-pub trait ClientSide: Send {
+pub(crate) trait ClientSide: Send {
     // ---- The request.
 
     /// The request's head in the form of HTTP/1.1. The rules judge these bytes, and the backend gets the same
@@ -114,6 +115,9 @@ pub trait ClientSide: Send {
 
     /// Ready when [`ClientSide::push`] can send something.
     fn poll_push(&mut self, cx: &mut Context<'_>) -> Poll<()>;
+
+    /// Whether the client may still be reading, although nothing could be pushed since `moved_at`.
+    fn still_reads(&self, reader: &mut SlowReader, moved_at: Instant, timeout: Duration) -> bool;
 
     /// Throws away what was not sent.
     fn forget_answer(&mut self);

@@ -10,6 +10,7 @@ use crate::gate::admission::Refusal;
 use crate::gate::upstream::Conn;
 use crate::marks::keeper::Flight;
 use crate::net::{Alarm, Stream, linger};
+use crate::observe::CutReason;
 use crate::wire::Malformed;
 
 /// The connections of a session whose login has ended.
@@ -86,8 +87,12 @@ impl ClientLink {
     /// # Errors
     /// The client has left, or doesn't read.
     pub async fn send(&mut self, bytes: &[u8]) -> Result<(), End> {
-        let sent = timeout(SEND_MAX, self.stream.write_all(bytes)).await;
-        sent.ok().and_then(Result::ok).ok_or(End::Over)
+        let Ok(sent) = timeout(SEND_MAX, self.stream.write_all(bytes)).await else {
+            // Nothing may follow a part of a message, so the refusal only reaches the log.
+            let _has_left = self.stream.end_writes();
+            return Err(End::new(Reason::BadRequest, CutReason::MessageUnread.to_string()));
+        };
+        sent.map_err(|_| End::Over)
     }
 
     /// Ends a login: links the client to the server, or closes it with what `refuse` makes of the refusal.

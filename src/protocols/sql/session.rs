@@ -21,7 +21,7 @@ use crate::base::{Buf, Reason};
 use crate::gate::OUTDATED;
 use crate::gate::upstream::Sent;
 use crate::marks::keeper::Flight;
-use crate::net::Alarm;
+use crate::net::{Alarm, SlowReader};
 use crate::wire::conversation::{Activity, Conversation, Upcoming};
 
 /// A session whose login has ended.
@@ -49,6 +49,8 @@ pub struct Session<'k, D: Dialect> {
     pub(super) is_overdue: bool,
     /// When bytes last moved. The clock is read only if `idle_timeout` needs it.
     moved_at: Option<Instant>,
+    /// Extends `idle_timeout` while the client reads its answers.
+    reader: SlowReader,
     /// When the session next gives its empty buffers back.
     release_at: Instant,
     alarm: Alarm,
@@ -101,6 +103,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             has_quit: false,
             is_overdue: false,
             moved_at: None,
+            reader: SlowReader::default(),
             release_at: Instant::now() + RELEASE_EVERY,
             alarm: Alarm::default(),
         }

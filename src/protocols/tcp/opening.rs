@@ -11,6 +11,7 @@ use crate::decide::rules;
 use crate::gate::admission::Refusal;
 use crate::gate::{Origin, read_proxy_header};
 use crate::net::Stream;
+use crate::observe::CutReason;
 use crate::wire::destination::Destination;
 use crate::wire::preface::{self, Begins};
 use crate::wire::proxy::{Addresses, Header};
@@ -72,6 +73,7 @@ impl Opening {
             Some(tls) => match timeout_at(deadline, tls.accept(socket)).await {
                 Ok(accepted) => accepted.map_err(|error| Failed::Handshake(error.to_string()))?,
                 Err(_elapsed) => {
+                    CutReason::LateHandshake.log(&gate.listener.name, who.client());
                     return Err(Failed::Handshake(
                         "the handshake did not finish within header_timeout".into(),
                     ));

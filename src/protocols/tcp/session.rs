@@ -21,7 +21,7 @@ use crate::base::{Buf, Reason};
 use crate::gate::upstream::{Conn, Sent};
 use crate::gate::{OUTDATED, OpenSession};
 use crate::marks::keeper::{Cut, Flight, LapseWaiter, Watch};
-use crate::net::{Alarm, Stream};
+use crate::net::{Alarm, SlowReader, Stream};
 
 /// A session that is admitted and connected.
 pub struct Session<'a, 'k> {
@@ -48,6 +48,9 @@ pub struct Session<'a, 'k> {
     alarm: Alarm,
     /// When bytes were moved last.
     moved_at: Instant,
+    /// These two extend `idle_timeout` while a side reads what the kernel has for it.
+    client_reader: SlowReader,
+    backend_reader: SlowReader,
     /// A newer holder has cut the session, and it waits for the backend's end.
     was_cut: bool,
     /// It has given its buffers back.
@@ -127,6 +130,8 @@ impl<'a, 'k> Session<'a, 'k> {
             lapse: None,
             alarm: Alarm::default(),
             moved_at: Instant::now(),
+            client_reader: SlowReader::default(),
+            backend_reader: SlowReader::default(),
             was_cut: false,
             resting: false,
             stopping: false,

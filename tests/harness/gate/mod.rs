@@ -12,6 +12,7 @@ pub mod h2;
 mod process;
 mod raw;
 pub mod sessions;
+pub mod slow;
 mod stub;
 mod tls;
 

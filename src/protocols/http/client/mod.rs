@@ -223,8 +223,11 @@ impl<'a, S: ClientSide> Client<'a, S> {
             );
             // `run` only borrows it, or the task would need room for two.
             let outcome = exchange.run().await;
-            let cut_write = exchange.cut_write();
+            let (cut_write, cut_reason) = (exchange.cut_write(), exchange.cut_reason);
             drop(exchange);
+            if let Some(reason) = cut_reason {
+                self.log_cut(reason);
+            }
             match outcome {
                 Ok(Answered { next, own }) => {
                     self.space.own = own;

@@ -16,7 +16,7 @@ use crate::base::Reason;
 use crate::decide::rules::Rule;
 use crate::gate::LoginFailure;
 use crate::gate::admission::{self, Refusal, asks_of};
-use crate::observe::{Decision, events};
+use crate::observe::{CutReason, Decision, events};
 
 /// A request that is refused, and what is known of it.
 pub(super) struct RefusedRequest<'a> {
@@ -137,6 +137,16 @@ impl<'a, S: ClientSide> Client<'a, S> {
         admission::report(&self.gate.metrics, &keeper, &self.space.line.stated, write, event);
     }
 
+    pub(super) fn log_cut(&self, reason: CutReason) {
+        let line = &self.space.line;
+        reason.log_request(
+            &self.gate.listener.name,
+            self.peer.address,
+            line.method(),
+            line.path(),
+        );
+    }
+
     /// Gives an answer of the gate's own. `whole` has the facts of a request that has come whole: only then
     /// may another one follow.
     pub(super) async fn say(&mut self, reply: Reply, whole: Option<Facts>) -> Next {
@@ -154,6 +164,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
                         Poll::Pending => self.space.alarm.poll(cx, deadline).map(|()| false),
                     });
                     if !ready.await {
+                        self.log_cut(CutReason::MessageUnread);
                         return Next::Reset;
                     }
                 }

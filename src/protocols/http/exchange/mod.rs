@@ -25,12 +25,13 @@ use super::request::Facts;
 use super::side::{ClientSide, Next};
 use super::spliced::Spliced;
 use super::{Core, Gate};
-use crate::base::Buf;
+use crate::base::{Buf, Reason};
 use crate::decide::rules::{Rule, Scratch};
 use crate::gate::admission::{Refusal, asks_of};
 use crate::gate::upstream::Conn;
 use crate::marks::keeper::{Cut, Flight, LapseWaiter, Lost, Watch};
-use crate::net::Alarm;
+use crate::net::{Alarm, SlowReader};
+use crate::observe::CutReason;
 use crate::wire::http1::BodyReader;
 
 /// The client has got its answer.
@@ -70,7 +71,7 @@ pub struct RequestInfo<'a> {
 }
 
 /// A request in flight.
-pub struct Exchange<'a, 'k, S> {
+pub(crate) struct Exchange<'a, 'k, S> {
     gate: &'a Gate,
     core: &'a Core,
     side: &'a mut S,
@@ -121,6 +122,11 @@ pub struct Exchange<'a, 'k, S> {
     request_moved_at: Instant,
     /// When the backend or the client's socket last moved a part of the answer.
     answer_moved_at: Instant,
+    /// These two extend the timeouts while the backend reads the request, or the client the answer.
+    backend_reader: SlowReader,
+    client_reader: SlowReader,
+    /// Why the gate has cut the client without an answer of its own.
+    pub(super) cut_reason: Option<CutReason>,
 }
 
 /// The wait of a newer holder for the end of this answer. The client's speed is measured in windows
@@ -209,6 +215,9 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             taken: 0,
             request_moved_at: now,
             answer_moved_at: now,
+            backend_reader: SlowReader::default(),
+            client_reader: SlowReader::default(),
+            cut_reason: None,
         }
     }
 
@@ -299,10 +308,16 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         self.lose_flight(answer.refusal.reason.as_str());
         let is_silent = matches!(self.answer, Progress::Head { .. }) && self.side.is_empty();
         if is_silent && !self.client_gone || self.instead.is_some() {
-            Failure::Refused(answer)
-        } else {
-            Failure::Reset
+            return Failure::Refused(answer);
         }
+        if !self.client_gone {
+            self.cut_reason = Some(match answer.refusal.reason {
+                Reason::UpstreamTimeout => CutReason::AnswerPaused,
+                Reason::BadRequest => CutReason::RequestBroke,
+                _ => CutReason::AnswerBroke,
+            });
+        }
+        Failure::Reset
     }
 
     fn lose_flight(&mut self, reason: &'static str) {

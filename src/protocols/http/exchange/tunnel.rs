@@ -11,6 +11,7 @@ use super::{Answered, Exchange, Failure};
 use crate::base::Buf;
 use crate::gate::upstream::{Conn, Sent};
 use crate::marks::keeper::Flight;
+use crate::observe::CutReason;
 
 impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     /// Runs the tunnel to its end. The 101 has answered the request, so its flight is settled.
@@ -42,11 +43,22 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 tokio::task::yield_now().await;
                 continue;
             }
+            let extended = self
+                .client_reader
+                .deadline(self.backend_reader.deadline(deadline));
             let ready = poll_fn(|cx| match tunnel.poll_ready(cx) {
                 Poll::Ready(()) => Poll::Ready(true),
-                Poll::Pending => self.alarm.poll(cx, deadline).map(|()| false),
+                Poll::Pending => self.alarm.poll(cx, extended).map(|()| false),
             });
-            if !ready.await {
+            if !ready.await
+                && !self
+                    .client_reader
+                    .client_reads(tunnel.client.stream.tcp_info(), idle_timeout)
+                && !self
+                    .backend_reader
+                    .store_reads(tunnel.conn.stream().tcp_info(), idle_timeout)
+            {
+                self.cut_reason = Some(CutReason::Idle);
                 return Err(Failure::Reset);
             }
         }

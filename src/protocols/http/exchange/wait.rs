@@ -9,6 +9,7 @@ use super::super::side::ClientSide;
 use super::{Exchange, Failure, Progress, RaiseWait};
 use crate::base::Reason;
 use crate::marks::keeper::Cut;
+use crate::observe::CutReason;
 use crate::wire::http1::Version;
 
 /// The gate gives its own 100 if the backend has given none after this time. Some clients never send their
@@ -36,8 +37,10 @@ enum Woken {
 enum Limit {
     /// The client must go on with its body.
     Upload,
-    /// The backend must take the request, and answer.
-    Answer,
+    /// The backend must take the request, and begin its answer.
+    Head,
+    /// The backend must go on with its answer.
+    Body,
     /// The client must read its answer.
     Reading,
     /// The backend should give its 100.
@@ -112,16 +115,25 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     fn deadline(&self) -> (Instant, Limit) {
         let keys = &self.gate.settings.keys;
         let (idle_timeout, response_timeout) = (keys.limits.idle_timeout, keys.upstream.response_timeout);
-        let reading = || (self.answer_moved_at + idle_timeout, Limit::Reading);
+        let reading = || {
+            (
+                self.client_reader.deadline(self.answer_moved_at + idle_timeout),
+                Limit::Reading,
+            )
+        };
         let awaits_body = !self.is_sent && !self.stop_sending && !self.has_unsent();
         let mut next = match (&self.answer, self.raise_wait) {
             (Progress::Head { .. }, _) if awaits_body => {
                 (self.request_moved_at + idle_timeout, Limit::Upload)
             }
-            (Progress::Head { .. }, _) => (self.request_moved_at + response_timeout, Limit::Answer),
-            (Progress::Body { .. }, Some(raise)) => (raise.since + response_timeout, Limit::Answer),
+            (Progress::Head { .. }, _) => (
+                self.backend_reader
+                    .deadline(self.request_moved_at + response_timeout),
+                Limit::Head,
+            ),
+            (Progress::Body { .. }, Some(raise)) => (raise.since + response_timeout, Limit::Body),
             (Progress::Body { .. }, None) if self.wants_answer() => {
-                (self.answer_moved_at + response_timeout, Limit::Answer)
+                (self.answer_moved_at + response_timeout, Limit::Body)
             }
             // The client is late, not the backend, so the write is not in doubt.
             _ => reading(),
@@ -181,7 +193,8 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 let detail = "the body stopped for longer than idle_timeout";
                 Err(self.break_off(Answer::bad_request(408, detail)))
             }
-            Limit::Answer => {
+            Limit::Head if self.backend_still_reads() => Ok(()),
+            Limit::Head | Limit::Body => {
                 let detail = "the backend's answer did not come within response_timeout";
                 Err(self.lose(Answer::new(Reason::UpstreamTimeout, detail)))
             }
@@ -191,8 +204,27 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 Ok(())
             }
             Limit::Window if self.begin_next_window() => Ok(()),
-            Limit::Reading | Limit::Window => self.drop_client(),
+            Limit::Window => self.cut_client(CutReason::DelaysHolder),
+            Limit::Reading if self.client_still_reads() => Ok(()),
+            Limit::Reading => self.cut_client(CutReason::NotReading),
         }
+    }
+
+    fn backend_still_reads(&mut self) -> bool {
+        let info = self.conn.as_ref().and_then(|conn| conn.stream().tcp_info());
+        let timeout = self.gate.settings.keys.upstream.response_timeout;
+        self.backend_reader.store_reads(info, timeout)
+    }
+
+    fn client_still_reads(&mut self) -> bool {
+        let timeout = self.gate.settings.keys.limits.idle_timeout;
+        self.side
+            .still_reads(&mut self.client_reader, self.answer_moved_at, timeout)
+    }
+
+    fn cut_client(&mut self, reason: CutReason) -> Result<(), Failure<'k>> {
+        self.cut_reason = Some(reason);
+        self.drop_client()
     }
 
     /// Begins the next window if the client has read enough in the last one. False if it hasn't, or if the

@@ -8,6 +8,7 @@ use std::time::Instant;
 
 use super::super::answer::Answer;
 use super::Connection;
+use crate::net::SlowReader;
 use crate::protocols::http::Limits;
 use crate::wire::http1::find_head_end;
 
@@ -85,7 +86,15 @@ impl Connection<'_> {
         if self.serving.gate.phase.is_closed() {
             return false;
         }
-        let ready = self.readable(deadline).await;
+        // The end of the last answer may still be on its way.
+        let mut reader = SlowReader::default();
+        let ready = loop {
+            let ready = self.readable(reader.deadline(deadline)).await;
+            let timeout = self.serving.gate.settings.keys.limits.idle_timeout;
+            if ready || !reader.client_reads(self.side.stream.tcp_info(), timeout) {
+                break ready;
+            }
+        };
         if !self.idle.wake() {
             return false;
         }

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::io::{self, Write as _};
 use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
 
 use super::super::Gate;
 use super::super::answer::{Answer, Reply};
@@ -12,7 +13,7 @@ use super::super::spliced::{Spliced, Unread};
 use super::upload::Upload;
 use crate::base::Buf;
 use crate::base::buf::{BUF_MAX, BUF_MIN};
-use crate::net::Stream;
+use crate::net::{SlowReader, Stream};
 use crate::wire::http1::{
     Framing, ResponseHead, ResponseOptions, Version, write_chunk, write_last_chunk, write_response_head,
 };
@@ -277,6 +278,10 @@ impl ClientSide for Http1Side {
 
     fn poll_push(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.stream.poll_write_ready(cx)
+    }
+
+    fn still_reads(&self, reader: &mut SlowReader, _moved_at: Instant, timeout: Duration) -> bool {
+        reader.client_reads(self.stream.tcp_info(), timeout)
     }
 
     fn forget_answer(&mut self) {

@@ -22,6 +22,8 @@ const PADDED: u8 = 0x8;
 const PRIORITY: u8 = 0x20;
 /// How many streams with fragments are remembered until [`Heads::had_fragment`] asks for them.
 const NOTED_MAX: usize = 1024;
+/// The error of [`Heads::look`]. Neither a socket nor TLS gives it.
+pub const REFUSED: io::ErrorKind = io::ErrorKind::QuotaExceeded;
 
 /// Follows the frames of one connection.
 #[derive(Debug, Default)]
@@ -128,7 +130,7 @@ impl Heads {
             _ => payload,
         };
         if self.block.len() + piece.len() > self.block_max {
-            return Err(io::ErrorKind::InvalidData.into());
+            return Err(REFUSED.into());
         }
         self.open = flags & END_HEADERS == 0;
         if self.open || !self.block.is_empty() {
@@ -140,7 +142,7 @@ impl Heads {
         let block = std::mem::take(&mut self.block);
         if self.table.walk(if block.is_empty() { piece } else { &block }) {
             if self.fragments.len() == NOTED_MAX {
-                return Err(io::ErrorKind::InvalidData.into());
+                return Err(REFUSED.into());
             }
             let stream = [header[5] & 0x7f, header[6], header[7], header[8]];
             self.fragments.push(u32::from_be_bytes(stream));

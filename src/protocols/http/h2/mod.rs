@@ -2,9 +2,11 @@
 //! flow control. Each stream carries one request, and `streams.rs` runs them all in one task.
 //!
 //! `side.rs` is a stream as the rest of the gate sees it, and `head.rs` writes its head as HTTP/1.1.
+//! `fields.rs` translates the other fields.
 //! `socket.rs` collects what the streams send. `heads.rs` and `table.rs` look at what the client sends.
 //! `share.rs` and `queue.rs` bound the memory of a connection.
 
+mod fields;
 mod head;
 mod heads;
 mod queue;
@@ -39,7 +41,8 @@ use super::side::Next;
 use super::{Gate, Http};
 use crate::base::{self, Buf};
 use crate::gate::{CurrentGate, GateOnCore};
-use crate::net::{Alarm, Duplex, Stream};
+use crate::net::{Alarm, Duplex, SlowReader, Stream};
+use crate::observe::CutReason;
 use crate::wire::http1::Framing;
 
 /// How many bytes of an answer the h2 crate may keep for a stream. `share.rs` gives it less.
@@ -82,16 +85,18 @@ pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, 
         let _sent = socket.poll_send(cx);
         shaken
     });
-    let Ok(Ok(connection)) = tokio::time::timeout(limits.header_timeout, handshake).await else {
-        return;
+    let connection = match tokio::time::timeout(limits.header_timeout, handshake).await {
+        Ok(Ok(connection)) => connection,
+        Ok(Err(_broken)) => return,
+        Err(_elapsed) => return CutReason::LateHead.log(&gate.listener.name, peer.address),
     };
     let now = Instant::now();
     let served = Served {
         current_gate,
         gate: Arc::clone(&gate),
         peer,
+        share: Arc::new(Share::new(socket.downgrade())),
         socket,
-        share: Arc::default(),
         windows: Windows::new(now),
         streams: Streams::new(),
         reads_first: false,
@@ -99,7 +104,9 @@ pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, 
         reset: 0,
         alarm: Alarm::default(),
         idle_since: now,
+        reader: SlowReader::default(),
         goodbye: false,
+        is_cut: false,
     };
     served.run(connection).await;
 }
@@ -123,8 +130,12 @@ struct Served {
     alarm: Alarm,
     /// When the last stream ended.
     idle_since: Instant,
+    /// The ends of the last answers may still be on their way after that.
+    reader: SlowReader,
     /// The client was told that the connection ends.
     goodbye: bool,
+    /// The client has reset too many streams.
+    is_cut: bool,
 }
 
 impl Served {
@@ -160,6 +171,11 @@ impl Served {
                     Some(Ok((request, respond))) => self.begin(request, respond),
                     Some(Err(error)) => {
                         tracing::debug!(%error, "an HTTP/2 connection ends");
+                        if error.get_io().is_some_and(|error| error.kind() == heads::REFUSED) {
+                            self.log_cut(CutReason::BadHead);
+                        } else if error.is_library() {
+                            self.log_cut(CutReason::BadFrames);
+                        }
                         return Poll::Ready(());
                     }
                     None => return Poll::Ready(()),
@@ -201,12 +217,10 @@ impl Served {
     /// that the connection ends.
     fn poll_late(&mut self, cx: &mut Context<'_>, connection: &mut Connection) -> Poll<()> {
         let limits = &self.gate.settings.keys.limits;
-        let patience = if self.goodbye {
-            GOODBYE_MAX
-        } else {
-            limits.idle_timeout
-        };
-        let idle = self.streams.is_empty().then(|| self.idle_since + patience);
+        let idle = self.streams.is_empty().then(|| match self.goodbye {
+            true => self.idle_since + GOODBYE_MAX,
+            false => self.reader.deadline(self.idle_since + limits.idle_timeout),
+        });
         let head = self
             .socket
             .head_since()
@@ -217,12 +231,35 @@ impl Served {
         if self.alarm.poll(cx, deadline).is_pending() {
             return Poll::Pending;
         }
-        if self.goodbye || head == Some(deadline) {
+        if head == Some(deadline) {
+            self.log_cut(CutReason::LateHead);
             return Poll::Ready(());
         }
-        self.send_goaway(connection);
+        if self.goodbye {
+            // A stop logs its cuts itself.
+            if connection.has_streams() && !self.gate.phase.is_draining() {
+                self.log_cut(CutReason::NotReading);
+            }
+            return Poll::Ready(());
+        }
+        if !self.still_reads(connection) {
+            self.send_goaway(connection);
+        }
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Whether the client may still be reading answers whose requests have ended.
+    fn still_reads(&mut self, connection: &Connection) -> bool {
+        let timeout = self.gate.settings.keys.limits.idle_timeout;
+        let info = self.share.socket.tcp_info();
+        // Only the connection's own queue counts, or the answers to pings would keep it open.
+        let is_behind = connection.has_streams() || info.is_some_and(|info| info.unsent > 0);
+        is_behind && self.reader.stream_reads(info, self.idle_since, timeout)
+    }
+
+    fn log_cut(&self, reason: CutReason) {
+        reason.log(&self.gate.listener.name, self.peer.address);
     }
 
     /// Adapts the client's windows to the number of streams. True if the client has to be told.
@@ -248,6 +285,7 @@ impl Served {
     fn begin(&mut self, request: Request<RecvStream>, mut respond: SendResponse<Piece>) {
         // The h2 crate doesn't count a stream that its client has reset, but the stream may still be running.
         if self.streams.len() >= STREAMS_MAX as usize * 2 {
+            self.log_cut(CutReason::TooManyStreams);
             return respond.send_reset(Reason::REFUSED_STREAM);
         }
         self.opened += 1;
@@ -276,6 +314,9 @@ impl Served {
             if self.reset > RESETS_MAX && self.reset > self.opened / 2 {
                 connection.abrupt_shutdown(Reason::ENHANCE_YOUR_CALM);
                 is_abused = true;
+                if !std::mem::replace(&mut self.is_cut, true) {
+                    self.log_cut(CutReason::TooManyResets);
+                }
             }
         }
         is_abused

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 use h2::{FlowControl, StreamId};
 use parking_lot::Mutex;
 
+use super::socket::WeakSocket;
+
 /// How many requests a client may have in flight on one connection.
 pub const STREAMS_MAX: u32 = 128;
 /// Up to this number, streams count as few.
@@ -32,6 +34,7 @@ const CALM: Duration = Duration::from_secs(1);
 /// What the streams of one connection share.
 #[derive(Debug, Default)]
 pub struct Share {
+    pub socket: WeakSocket,
     /// How many streams are running.
     pub running: AtomicUsize,
     /// How many bytes of requests the client has sent.
@@ -43,6 +46,13 @@ pub struct Share {
 }
 
 impl Share {
+    pub fn new(socket: WeakSocket) -> Share {
+        Share {
+            socket,
+            ..Share::default()
+        }
+    }
+
     /// How much of one body may wait in the gate.
     pub fn buffer_max(&self) -> usize {
         match self.has_many_streams() {

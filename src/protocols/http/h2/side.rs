@@ -4,21 +4,22 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream, StreamId};
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+use http::{HeaderMap, Response};
 
 use super::super::Gate;
 use super::super::answer::{Answer, Reply};
 use super::super::request::Facts;
 use super::super::side::{ClientSide, Pulled};
-use super::head::is_of_the_connection;
+use super::fields::{fields_of, response, trailer_lines};
 use super::queue::{Piece, Queue};
 use super::share::{BUFFER_OF_MANY, Share};
 use crate::base::Buf;
 use crate::base::buf::BUF_MIN;
+use crate::net::SlowReader;
 use crate::wire::http1::{
     Framing, ResponseHead, check_trailers, trailer_fields, write_chunk, write_last_chunk,
 };
@@ -448,44 +449,13 @@ impl ClientSide for Http2Side<'_> {
         self.queue.poll_left(cx)
     }
 
+    fn still_reads(&self, reader: &mut SlowReader, moved_at: Instant, timeout: Duration) -> bool {
+        reader.stream_reads(self.share.socket.tcp_info(), moved_at, timeout)
+    }
+
     fn forget_answer(&mut self) {
         self.reply.clear();
         self.end = None;
         self.reset();
     }
-}
-
-/// Trailers as lines of HTTP/1.1.
-fn trailer_lines(trailers: &HeaderMap) -> Vec<u8> {
-    let mut lines = Vec::new();
-    for (name, value) in trailers {
-        for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
-            lines.extend_from_slice(part);
-        }
-    }
-    lines
-}
-
-/// The head of an answer in the form of HTTP/2.
-fn response<'a>(status: u16, fields: impl Iterator<Item = (&'a str, &'a [u8])>) -> Response<()> {
-    let mut response = Response::new(());
-    // Statuses of other lengths are refused when the backend's answer is read.
-    *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
-    *response.headers_mut() = fields_of(fields);
-    response
-}
-
-/// These fields without those of the connection, and without those that HTTP/2 can't carry.
-fn fields_of<'a>(fields: impl Iterator<Item = (&'a str, &'a [u8])>) -> HeaderMap {
-    let mut map = HeaderMap::new();
-    for (name, value) in fields {
-        if let (Ok(name), Ok(value)) = (
-            HeaderName::from_bytes(name.as_bytes()),
-            HeaderValue::from_bytes(value),
-        ) && !is_of_the_connection(&name)
-        {
-            map.append(name, value);
-        }
-    }
-    map
 }

@@ -3,7 +3,7 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::heads::Heads;
 use crate::base::Buf;
-use crate::net::Duplex;
+use crate::net::{Duplex, TcpInfo};
 
 /// At this size the collected bytes are sent without waiting for [`Socket::poll_send`].
 const COLLECTED_MAX: usize = 64 * 1024;
@@ -20,6 +20,10 @@ const COLLECTED_MAX: usize = 64 * 1024;
 /// A socket that the h2 crate and the connection's task share.
 #[derive(Clone, Debug)]
 pub struct Socket(Arc<Mutex<State>>);
+
+/// A socket as its streams see it. They may outlive it, and must not keep it open.
+#[derive(Debug, Default)]
+pub struct WeakSocket(Weak<Mutex<State>>);
 
 #[derive(Debug)]
 struct State {
@@ -32,6 +36,10 @@ impl Socket {
     pub fn new(io: Duplex, heads: Heads) -> Socket {
         let out = Buf::default();
         Socket(Arc::new(Mutex::new(State { io, heads, out })))
+    }
+
+    pub fn downgrade(&self) -> WeakSocket {
+        WeakSocket(Arc::downgrade(&self.0))
     }
 
     /// Sends the collected bytes. Pending if the client doesn't take all of them now.
@@ -47,6 +55,12 @@ impl Socket {
     /// See [`Heads::since`].
     pub fn head_since(&self) -> Option<Instant> {
         self.0.lock().heads.since()
+    }
+}
+
+impl WeakSocket {
+    pub(crate) fn tcp_info(&self) -> Option<TcpInfo> {
+        self.0.upgrade()?.lock().io.tcp_info()
     }
 }
 

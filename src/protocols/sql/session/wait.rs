@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::{RELEASE_EVERY, Session};
 use crate::base::Reason;
+use crate::observe::CutReason;
 use crate::protocols::sql::Dialect;
 use crate::protocols::sql::link::End;
 use crate::wire::conversation::{Activity, Conversation};
@@ -31,20 +32,28 @@ impl<D: Dialect> Session<'_, D> {
             return Poll::Ready(Ok(()));
         }
         let idle_timeout = gate.settings.limits.idle_timeout;
-        let waits_for_client = self.link.conversation.activity() != Activity::Working || self.answer_len > 0;
+        // While the server takes no more, the gate doesn't read the client.
+        let waits_for_server =
+            self.link.conversation.activity() == Activity::Working || !self.outbox.is_empty();
         let idle_at = idle_timeout
-            .filter(|_| waits_for_client)
-            .map(|timeout| *self.moved_at.get_or_insert_with(Instant::now) + timeout);
+            .filter(|_| !waits_for_server || self.answer_len > 0)
+            .map(|timeout| *self.moved_at.get_or_insert_with(Instant::now) + timeout)
+            .map(|at| self.reader.deadline(at));
         let rest_at = self.has_empty_buffers().then_some(self.release_at);
         let Some(deadline) = [stop_at, idle_at, rest_at].into_iter().flatten().min() else {
             return Poll::Pending;
         };
         std::task::ready!(self.alarm.poll(cx, deadline));
-        if Some(deadline) == idle_at {
-            return Poll::Ready(Err(End::new(
-                Reason::BadRequest,
-                "the client was silent for idle_timeout",
-            )));
+        if let Some(timeout) = idle_timeout.filter(|_| Some(deadline) == idle_at)
+            && !self
+                .reader
+                .client_reads(self.link.client.stream.tcp_info(), timeout)
+        {
+            let why = match self.answer_len {
+                0 => "the client was silent for idle_timeout".into(),
+                _ => CutReason::NotReading.to_string(),
+            };
+            return Poll::Ready(Err(End::new(Reason::BadRequest, why)));
         }
         for buffer in [
             &mut self.link.client.inbox,

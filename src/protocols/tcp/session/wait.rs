@@ -10,6 +10,8 @@ use tokio::sync::futures::Notified;
 use super::{Session, Stop, Up};
 use crate::base::Reason;
 use crate::marks::keeper::{Cut, Work};
+use crate::net::Stream;
+use crate::observe::CutReason;
 
 /// What ended a wait.
 enum Woken {
@@ -131,7 +133,8 @@ impl Session<'_, '_> {
             sooner(self.moved_at + QUIET, Late::Quiet);
         }
         if let Some(idle_timeout) = self.subject.gate.settings.keys.limits.idle_timeout {
-            sooner(self.moved_at + idle_timeout, Late::Idle);
+            let at = self.backend_reader.deadline(self.moved_at + idle_timeout);
+            sooner(self.client_reader.deadline(at), Late::Idle);
         }
         if let (Some(since), false) = (self.subject.gate.phase.closed_at(), self.stopped) {
             sooner(since + self.subject.gate.session_patience(), Late::Stopping);
@@ -140,6 +143,22 @@ impl Session<'_, '_> {
             }
         }
         first
+    }
+
+    /// Whether one side may still be reading, although nothing could be moved.
+    fn still_reads(&mut self) -> bool {
+        let client = self.client.as_ref().and_then(Stream::tcp_info);
+        let backend = self.conn.stream().tcp_info();
+        self.subject
+            .gate
+            .settings
+            .keys
+            .limits
+            .idle_timeout
+            .is_some_and(|timeout| {
+                self.client_reader.client_reads(client, timeout)
+                    || self.backend_reader.store_reads(backend, timeout)
+            })
     }
 
     fn late(&mut self, late: Late) -> Result<(), Stop> {
@@ -153,7 +172,9 @@ impl Session<'_, '_> {
                 let why = "the backend did not close its side within settle_after".into();
                 Err(Stop::Broken(Reason::UpstreamTimeout, why))
             }
+            Late::Idle if self.still_reads() => Ok(()),
             Late::Idle if self.client.is_some() => {
+                CutReason::Idle.log(&self.subject.gate.listener.name, self.subject.who.client());
                 self.moved_at = Instant::now();
                 self.drop_client();
                 Ok(())

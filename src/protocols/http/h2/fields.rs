@@ -1,0 +1,40 @@
+//! Translates trailers, and the heads of answers, between HTTP/1.1 and HTTP/2.
+
+use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
+
+use super::head::is_of_the_connection;
+
+/// Trailers as lines of HTTP/1.1.
+pub(super) fn trailer_lines(trailers: &HeaderMap) -> Vec<u8> {
+    let mut lines = Vec::new();
+    for (name, value) in trailers {
+        for part in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
+            lines.extend_from_slice(part);
+        }
+    }
+    lines
+}
+
+/// The head of an answer in the form of HTTP/2.
+pub(super) fn response<'a>(status: u16, fields: impl Iterator<Item = (&'a str, &'a [u8])>) -> Response<()> {
+    let mut response = Response::new(());
+    // Statuses of other lengths are refused when the backend's answer is read.
+    *response.status_mut() = StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_GATEWAY);
+    *response.headers_mut() = fields_of(fields);
+    response
+}
+
+/// These fields without those of the connection, and without those that HTTP/2 can't carry.
+pub(super) fn fields_of<'a>(fields: impl Iterator<Item = (&'a str, &'a [u8])>) -> HeaderMap {
+    let mut map = HeaderMap::new();
+    for (name, value) in fields {
+        if let (Ok(name), Ok(value)) = (
+            HeaderName::from_bytes(name.as_bytes()),
+            HeaderValue::from_bytes(value),
+        ) && !is_of_the_connection(&name)
+        {
+            map.append(name, value);
+        }
+    }
+    map
+}
