@@ -34,9 +34,9 @@ fn command(job: &Job, words: &str) -> Command {
 #[test]
 fn the_next_run_waits_for_a_paused_upload_and_succeeds() {
     let (job, store, (port, admin)) = (Job::new(), Nginx::start(), free_ports());
-    ask("MKCOL", "/orders/").send(store.port).is_ok();
+    ask("MKCOL", "/orders/").send(store.port).is(201, "");
     run(&mut job.command(&format!("init http://127.0.0.1:{}/orders", store.port))).is_fine();
-    // The upload has to outlast the lock's ttl, `settle_after` and the margin of 5 s together.
+    // The upload has to outlast `settle_after` and the margin of 5 s together.
     let timeouts = "    limits: { idle_timeout: 10s }\n    upstream:\n      settle_after: 1s\n";
     let file = job.locks.folder.path().join("fence.yaml");
     let text = fs::read_to_string(&file)
@@ -54,7 +54,7 @@ fn the_next_run_waits_for_a_paused_upload_and_succeeds() {
 
     let mut hold = command(
         &job,
-        &format!("hold {} --ttl 2s {} -- sh -c", job.lock(), orders(port)),
+        &format!("hold {} --ttl 60s {} -- sh -c", job.lock(), orders(port)),
     );
     let hold = hold.arg("exec curl -sT - $STORE/report").stdin(Stdio::piped());
     let mut old = Running(hold.spawn().unwrap());
@@ -66,6 +66,7 @@ fn the_next_run_waits_for_a_paused_upload_and_succeeds() {
         .unwrap();
     wait_until("the upload", || shows("fencegate_in_flight_writes 1"));
     send_signal(old.0.id().cast_signed(), libc::SIGSTOP);
+    assert_eq!(job.locks.client().ask("DEL nightly"), ":1");
 
     let next = job.hold(&orders(port), "curl -fsS -X PUT -d new $STORE/report");
     assert!(
