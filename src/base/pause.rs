@@ -33,6 +33,15 @@ impl Pause {
         Pause::jittered(pause)
     }
 
+    /// The pause of a loop that also runs while nothing fails: the first one after a success, else the next one.
+    pub(crate) fn after<T, E>(&mut self, outcome: &Result<T, E>) -> Duration {
+        if outcome.is_err() {
+            return self.next();
+        }
+        self.reset();
+        self.first
+    }
+
     /// A random time between half of `wait` and one and a half of it.
     pub(crate) fn jittered(wait: Duration) -> Duration {
         // Each `RandomState` has other keys, which come from the system.

@@ -1,10 +1,12 @@
 //! A connection to one member of etcd: TLS, the login, and the errors that all callers read alike.
 
 mod channel;
+mod login;
 
-use etcd_client::{Client, Error};
+use etcd_client::Error;
 
 pub(crate) use self::channel::client;
+pub(crate) use self::login::{Credentials, Login};
 use crate::net::{Check, Checked, ClientTls, Contents, Like, Unfit};
 
 /// `name` is what the members' certificates must be for, if that is not their host.
@@ -20,15 +22,6 @@ pub(crate) fn tls_for(
 ) -> Result<ClientTls, Unfit> {
     let check = Check::new(&contents, Like::Go, Checked::OriginAndName)?;
     ClientTls::of_contents(contents, check, name, Some(alpn))
-}
-
-/// Logs in with a user and a password. All clones of a client share the login.
-pub(crate) async fn log_in(client: &Client, login: Option<(String, String)>) -> Result<(), Error> {
-    match client.clone().update_user(login).await {
-        // This etcd has no users, so no login is needed. etcdctl goes on too.
-        Err(error) if error.to_string().contains("authentication is not enabled") => Ok(()),
-        done => done,
-    }
 }
 
 /// gRPC's code as the member has sent it. etcd's gRPC proxy passes on only the words of an error.
@@ -49,6 +42,11 @@ pub(crate) fn code_of(status: &tonic::Status) -> i32 {
         ) => INVALID_ARGUMENT,
         Some(_) | None => status.code() as i32,
     }
+}
+
+/// Whether etcd has refused a request for want of a valid login.
+pub(crate) fn needs_login(error: &Error) -> bool {
+    matches!(error, Error::GRpcStatus(status) if is_login_over(code_of(status), status.message()))
 }
 
 /// Whether a new login would help: the token has expired, or the users and roles were changed since it was

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Certificate, TlsOptions};
 
-use crate::harness::etcd::{Etcd, Forwarder, Mode, PASSWORD, Setup, far_away};
+use crate::harness::etcd::{Etcd, Forwarder, Mode, PASSWORD, Setup, SlowLogins, far_away};
 use crate::harness::gate::{self, Gate, Pki, RULE, Stub, ask, program, sleep_until, start_with, wait_until};
 
 #[test]
@@ -35,6 +35,27 @@ fn a_release_outlasts_a_moment_without_etcd() {
         job.finish();
     });
     assert_eq!(etcd.control().count("nightly/"), 0);
+}
+
+#[test]
+fn a_job_keeps_its_login_for_a_new_connection() {
+    let mut etcd = Etcd::one();
+    etcd.require_login();
+    let logins = SlowLogins::before(etcd.members[0].client_port, PASSWORD, Duration::from_millis(400));
+    let way = Forwarder::before(logins.port);
+    let url = with_login(&way.endpoint().replace("http", "etcd")) + "/job";
+    let mut job = Job::start(&["--lock", &url, "--ttl", "10m"]);
+    job.token();
+    way.set(Mode::Cut);
+    std::thread::scope(|threads| {
+        threads.spawn(|| {
+            // The release has to fail at first.
+            std::thread::sleep(Duration::from_millis(500));
+            way.set(Mode::Pass);
+        });
+        job.finish();
+    });
+    assert_eq!((etcd.control().count("job/"), logins.count()), (0, 1));
 }
 
 #[test]

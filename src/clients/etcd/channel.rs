@@ -14,14 +14,16 @@ use tonic::transport::channel::Change;
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt, service_fn};
 
+use super::Login;
 use crate::base::Buf;
 use crate::net::{ClientTls, Duplex, FailureSlot, dial};
 
 /// The client connects with its first request. A member without a leader refuses at once. An `https` endpoint needs
-/// `tls`, and `tune` sets the time limits.
+/// `tls`. Requests carry the token of `login`, and `tune` sets the time limits.
 pub(crate) async fn client(
     endpoint: &str,
     tls: Option<&ClientTls>,
+    login: &Login,
     tune: fn(Endpoint) -> Endpoint,
 ) -> Result<Client, Error> {
     let uri: Uri = endpoint.parse()?;
@@ -31,6 +33,7 @@ pub(crate) async fn client(
         Some(tls) => secure(&tune(plain.parse::<Uri>()?.into()).origin(uri), tls),
         None => Channel::Tonic(tune(uri.into()).connect_lazy()),
     };
+    let channel = login.around(channel);
     // The library announces the endpoint to the channel, and fails if nobody listens.
     let (announcements, _unread) = mpsc::channel(1);
     let options = ConnectOptions::new().with_require_leader(true);

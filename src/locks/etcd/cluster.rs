@@ -3,37 +3,35 @@
 use std::cell::{Cell, RefCell};
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{
     Client, Error, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, ResponseHeader, Txn, TxnOp,
     TxnOpResponse, TxnResponse, WatchOptions, WatchStream,
 };
-use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
 use super::super::servers::{Members, PATIENCE, Pace};
 use super::super::warnings::warn;
 use super::super::{Trouble, variable};
-use super::errors::{etcd_says, is_lease_gone, needs_login};
+use super::errors::{etcd_says, is_lease_gone};
 use super::risks;
 use super::url_error::EtcdUrlError;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::clients::etcd;
+use crate::clients::etcd::{self, Credentials, Login, needs_login};
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
 use crate::net::{ClientTls, Contents, Unfit};
 
 pub(super) struct Cluster {
-    /// Each member with its connection. Open questions share it, because a login is much work for etcd.
-    members: Members<Slot>,
+    members: Members<Member>,
     /// A connection is not used again after such a silence.
     silence_max: Duration,
     /// Files that can't be used fail each question. They don't keep a gate from starting.
     tls: Option<Result<ClientTls, Unfit>>,
-    /// The user and the password.
-    login: Option<(String, String)>,
+    has_user: bool,
     /// How many connections were made.
     connections: Cell<u64>,
     last_connection: Cell<u64>,
@@ -41,13 +39,15 @@ pub(super) struct Cluster {
     is_checked: Cell<bool>,
 }
 
-type Slot = RefCell<Option<Rc<Connection>>>;
+/// What open questions to one member share.
+struct Member {
+    connection: RefCell<Option<Rc<Connection>>>,
+    login: Login,
+}
 
 struct Connection {
     client: Client,
     number: u64,
-    /// How often it has logged in. Open questions wait for the same login.
-    logins: Mutex<u64>,
     /// When the first question after its last answer was asked.
     silent_since: Cell<Option<Instant>>,
 }
@@ -78,21 +78,19 @@ impl Cluster {
             "etcd" => return Err(EtcdUrlError::FilesWithoutTls),
             _ => return Err(EtcdUrlError::Scheme),
         };
-        let members = url
-            .hosts
-            .iter()
-            .map(|host| (format!("{kind}://{host}"), RefCell::default()));
-        let login = login(url);
+        let credentials = login(url).map(|known| -> Credentials { Arc::new(move || Ok(known.clone())) });
+        let members = url.hosts.iter().map(|host| {
+            let member = Member {
+                connection: RefCell::default(),
+                login: Login::new(credentials.clone()),
+            };
+            (format!("{kind}://{host}"), member)
+        });
         Ok(Cluster {
             members: Members::new(members.collect(), ttl),
-            // A new connection needs a new login. These would keep an etcd busy that is slow already.
-            silence_max: if login.is_some() {
-                ttl
-            } else {
-                (ttl / 8).min(PATIENCE)
-            },
+            silence_max: (ttl / 8).min(PATIENCE),
             tls: contents.map(|contents| etcd::tls(contents, None)),
-            login,
+            has_user: credentials.is_some(),
             connections: Cell::new(0),
             last_connection: Cell::new(0),
             is_checked: Cell::new(false),
@@ -210,9 +208,12 @@ impl Cluster {
         pace: Pace,
         question: impl AsyncFn(Client) -> Result<T, Error>,
     ) -> Result<T, Trouble> {
-        let asking = self.members.ask(pace, async |endpoint, slot| {
-            let connection = self.connection(endpoint, slot).await?;
-            let answer = self.ask_with_login(&connection, &question).await;
+        let asking = self.members.ask(pace, async |endpoint, member| {
+            let (connection, slot) = (self.connection(endpoint, member).await?, &member.connection);
+            let answer = member.login.ask(&connection.client, &question).await;
+            if answer.is_ok() && !self.is_checked.replace(true) {
+                tokio::spawn(timeout(CHECK_MAX, risks::check(connection.client.clone())));
+            }
             if answer.as_ref().err().is_none_or(|error| etcd_says(error, "")) {
                 self.last_connection.set(connection.number);
                 connection.silent_since.set(None);
@@ -221,7 +222,7 @@ impl Cluster {
                 slot.borrow_mut()
                     .take_if(|known| known.number == connection.number);
             }
-            answer.map_err(|error| match self.login.is_none() && needs_login(&error) {
+            answer.map_err(|error| match !self.has_user && needs_login(&error) {
                 true => Trouble::Refused(
                     "etcd refuses: it needs a login; set ETCDCTL_USER to name:password".into(),
                 ),
@@ -231,31 +232,9 @@ impl Cluster {
         asking.await
     }
 
-    /// Logs in again if that is needed. Each change of a user or a role ends all logins with JWT, and such
-    /// changes often come in a row.
-    async fn ask_with_login<T>(
-        &self,
-        connection: &Connection,
-        question: &impl AsyncFn(Client) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        let mut login = self.log_in(connection, 0).await?;
-        let mut answer = question(connection.client.clone()).await;
-        for _ in 0..LOGINS_MAX {
-            if self.login.is_none() || !answer.as_ref().is_err_and(needs_login) {
-                break;
-            }
-            login = self.log_in(connection, login).await?;
-            answer = question(connection.client.clone()).await;
-        }
-        if answer.is_ok() && !self.is_checked.replace(true) {
-            tokio::spawn(timeout(CHECK_MAX, risks::check(connection.client.clone())));
-        }
-        answer
-    }
-
     /// The member's connection, or a new one, which connects with its first request.
-    async fn connection(&self, endpoint: &str, slot: &Slot) -> Result<Rc<Connection>, Trouble> {
-        if let Some(known) = slot.borrow().clone() {
+    async fn connection(&self, endpoint: &str, member: &Member) -> Result<Rc<Connection>, Trouble> {
+        if let Some(known) = member.connection.borrow().clone() {
             let since = known.silent_since.get().unwrap_or_else(Instant::now);
             known.silent_since.set(Some(since));
             if since.elapsed() < self.silence_max {
@@ -267,27 +246,15 @@ impl Cluster {
             let why = unfit.for_options("cacert", "cert");
             Trouble::Refused(format!("TLS to etcd can't be set up: {why}"))
         })?;
-        let client = etcd::client(endpoint, tls, |usual| usual).await?;
+        let client = etcd::client(endpoint, tls, &member.login, |usual| usual).await?;
         self.connections.set(self.connections.get() + 1);
         let connection = Rc::new(Connection {
             client,
             number: self.connections.get(),
-            logins: Mutex::new(0),
             silent_since: Cell::new(Some(Instant::now())),
         });
-        slot.replace(Some(Rc::clone(&connection)));
+        member.connection.replace(Some(Rc::clone(&connection)));
         Ok(connection)
-    }
-
-    /// Logs in, unless the connection has a later login than the one with the number `over`. Gives the number
-    /// of its login.
-    async fn log_in(&self, connection: &Connection, over: u64) -> Result<u64, Error> {
-        let mut logins = connection.logins.lock().await;
-        if *logins == over {
-            etcd::log_in(&connection.client, self.login.clone()).await?;
-            *logins += 1;
-        }
-        Ok(*logins)
     }
 }
 
@@ -334,5 +301,4 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Cont
     ))
 }
 
-const LOGINS_MAX: usize = 5;
 const CHECK_MAX: Duration = Duration::from_secs(30);

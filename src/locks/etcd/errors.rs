@@ -4,12 +4,8 @@ use etcd_client::Error;
 
 use super::super::Trouble;
 use crate::clients::etcd::{
-    INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, code_of, is_login_over, with_causes,
+    INVALID_ARGUMENT, NOT_FOUND, PERMISSION_DENIED, chain, code_of, needs_login, with_causes,
 };
-
-pub(super) fn needs_login(error: &Error) -> bool {
-    matches!(error, Error::GRpcStatus(status) if is_login_over(code_of(status), status.message()))
-}
 
 /// Whether the error comes from etcd itself and has these words. Then the connection works.
 pub(super) fn etcd_says(error: &Error, words: &str) -> bool {

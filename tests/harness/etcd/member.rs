@@ -299,7 +299,7 @@ impl Etcd {
         let peer = format!("http://127.0.0.1:{}", self.members[0].peer_port);
         let done = Command::new(binary("etcdctl"))
             .env("ETCDCTL_API", "3")
-            .args(["snapshot", "restore"])
+            .args(["snapshot", "restore", "--skip-hash-check"])
             .arg(file)
             .args(["--name", "m0", "--initial-advertise-peer-urls", &peer])
             .args(["--initial-cluster", &format!("m0={peer}")])

@@ -5,6 +5,7 @@ pub mod forwarder;
 pub mod instance;
 pub mod member;
 mod peers;
+mod slow_logins;
 mod users;
 
 use std::time::Duration;
@@ -13,6 +14,7 @@ pub use far::far_away;
 pub use forwarder::{Forwarder, Mode};
 pub use instance::{Instance, brief, mark, raise, reset, settings};
 pub use member::{Control, Etcd, Setup};
+pub use slow_logins::SlowLogins;
 pub use users::PASSWORD;
 
 /// Every wait ends after this time. All steps of these tests are much faster if nothing is wrong.

@@ -5,7 +5,6 @@
 //! them. Answers from another history are dropped here. As any request may reach several members, a write
 //! must compare something that its own success changes.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use etcd_client::{
@@ -13,36 +12,24 @@ use etcd_client::{
     TxnOpResponse, TxnResponse,
 };
 use parking_lot::Mutex;
-use tonic::transport::Endpoint;
+use tokio::sync::watch;
 
 use super::failure::Failure;
 use super::history::{History, Origin};
+use super::member::Member;
 use super::settings::{DEADLINE, Settings};
 use super::values::Keys;
-use crate::clients::etcd;
-
-/// A connection with an open request gets a ping after this silence. etcd closes the connections of clients
-/// that ping more often than each 5 s.
-const PING_AFTER: Duration = Duration::from_secs(6);
-const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// All members, and the keys that this instance uses there.
 pub(super) struct Cluster {
     pub(super) settings: Settings,
     pub(super) keys: Keys,
     members: Vec<Member>,
-    /// The member that answered last.
-    preferred: AtomicUsize,
+    /// The member that is asked first.
+    preferred: watch::Sender<usize>,
     pub(super) history: Mutex<History>,
     /// Why the last request had no answer, if it had none.
     trouble: Mutex<Option<String>>,
-}
-
-struct Member {
-    endpoint: String,
-    client: Mutex<Option<Client>>,
-    /// Whether this member has another history. The log says it once.
-    foreign: Mutex<bool>,
 }
 
 /// An answer with a header, which says where it comes from.
@@ -100,15 +87,14 @@ pub(super) fn ranges_read(answer: &TxnResponse) -> impl Iterator<Item = Vec<KeyV
 
 impl Cluster {
     pub(super) fn new(settings: Settings) -> Cluster {
-        let members = settings.endpoints.iter().map(|endpoint| Member {
-            endpoint: endpoint.clone(),
-            client: Mutex::new(None),
-            foreign: Mutex::new(false),
-        });
+        let members = settings
+            .endpoints
+            .iter()
+            .map(|endpoint| Member::new(endpoint, &settings));
         Cluster {
             keys: Keys::below(&settings.prefix),
             members: members.collect(),
-            preferred: AtomicUsize::new(0),
+            preferred: watch::Sender::new(0),
             history: Mutex::default(),
             trouble: Mutex::new(None),
             settings,
@@ -121,7 +107,25 @@ impl Cluster {
 
     /// The member that is asked first.
     pub(super) fn preferred(&self) -> usize {
-        self.preferred.load(Ordering::Relaxed)
+        *self.preferred.borrow()
+    }
+
+    /// Replaces the preferred member, if that is still `from`. So a late answer undoes no change. True if it has changed.
+    pub(super) fn prefer(&self, from: usize, to: usize) -> bool {
+        self.preferred.send_if_modified(|preferred| {
+            let changes = *preferred == from && from != to;
+            if changes {
+                *preferred = to;
+            }
+            changes
+        })
+    }
+
+    /// Waits until `at` is not the preferred member.
+    pub(super) async fn prefers_another_than(&self, at: usize) {
+        let mut preferred = self.preferred.subscribe();
+        // It can't fail, because `self` has the sender.
+        let _changed = preferred.wait_for(|preferred| *preferred != at).await.is_ok();
     }
 
     /// The members in the order in which they are asked.
@@ -187,10 +191,11 @@ impl Cluster {
         T: Answer,
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        let mut failure = None;
+        let (first, mut failure) = (self.preferred(), None);
         for at in self.order() {
             let found = match self.ask_at(at, deadline, &request).await {
                 Ok(answer) => {
+                    self.prefer(first, at);
                     self.answered(at);
                     return Ok(answer);
                 }
@@ -198,6 +203,7 @@ impl Cluster {
             };
             if found.is_of_the_cluster() {
                 // The member has answered, even if with an error.
+                self.prefer(first, at);
                 self.answered(at);
                 return Err(found);
             }
@@ -233,73 +239,7 @@ impl Cluster {
     where
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        let ask = async |client| request(client).await.map_err(|error| Failure::of(&error));
-        let answer = tokio::time::timeout(deadline, async {
-            let client = self.client(at).await?;
-            match ask(client.clone()).await {
-                Err(Failure::LoginOver) => {
-                    self.log_in(&client).await?;
-                    ask(client).await
-                }
-                answer => answer,
-            }
-        });
-        let answer = answer.await.unwrap_or_else(|_| {
-            let what = format!("no answer within {deadline:?}");
-            Err(Failure::Unreachable(what))
-        });
-        match answer {
-            // The next request needs a new connection, because an answer may still come on this one.
-            Err(Failure::Unreachable(what)) => {
-                let member = &self.members[at];
-                member.client.lock().take();
-                Err(Failure::Unreachable(format!("{}: {what}", member.endpoint)))
-            }
-            Err(Failure::LoginOver) => {
-                self.members[at].client.lock().take();
-                Err(Failure::Denied(match self.settings.login {
-                    Some(_) => "etcd refuses the login token that it has just issued".to_owned(),
-                    None => "a login is required; set store.username and store.password_file".to_owned(),
-                }))
-            }
-            answer => answer,
-        }
-    }
-
-    /// The client of a member. The first request connects and logs in.
-    async fn client(&self, at: usize) -> Result<Client, Failure> {
-        let member = &self.members[at];
-        if let Some(client) = &*member.client.lock() {
-            return Ok(client.clone());
-        }
-        let tune = |endpoint: Endpoint| {
-            endpoint
-                .http2_keep_alive_interval(PING_AFTER)
-                .keep_alive_timeout(PING_TIMEOUT)
-                .keep_alive_while_idle(false)
-                .connect_timeout(DEADLINE)
-        };
-        let tls = self
-            .settings
-            .tls_of(&member.endpoint, "h2")
-            .map_err(Failure::Unreachable)?;
-        let client = etcd::client(&member.endpoint, tls.as_ref(), tune)
-            .await
-            .map_err(|error| Failure::of(&error))?;
-        self.log_in(&client).await?;
-        *member.client.lock() = Some(client.clone());
-        Ok(client)
-    }
-
-    async fn log_in(&self, client: &Client) -> Result<(), Failure> {
-        let Some(login) = &self.settings.login else {
-            return Ok(());
-        };
-        let password = login.password().map_err(Failure::Denied)?;
-        let user = Some((login.username.clone(), password));
-        etcd::log_in(client, user)
-            .await
-            .map_err(|error| Failure::of(&error))
+        self.members[at].ask(&self.settings, deadline, request).await
     }
 
     /// Notes that a member has another history, and gives the failure that says so.
@@ -315,7 +255,6 @@ impl Cluster {
     }
 
     pub(super) fn answered(&self, at: usize) {
-        self.preferred.store(at, Ordering::Relaxed);
         if self.trouble.lock().take().is_some() {
             tracing::info!(endpoint = self.members[at].endpoint, "etcd answers again");
         }

@@ -16,10 +16,12 @@ mod history;
 mod jobs;
 mod leases;
 mod lifecycle;
+mod member;
 mod memos;
 mod one;
 mod pages;
 mod probe;
+mod route;
 mod settings;
 mod space;
 mod standby;
@@ -224,6 +226,9 @@ impl Agent {
             let (cluster, probe, spaces) = shared;
             for at in cluster.order() {
                 task::spawn_local(Arc::clone(&spaces).run(Arc::clone(&cluster), at));
+            }
+            if cluster.settings.endpoints.len() > 1 {
+                task::spawn_local(route::prefer_quick_members(Arc::clone(&cluster)));
             }
             task::spawn_local(probe.run(cluster));
             Box::pin(lifecycle.run()).await;

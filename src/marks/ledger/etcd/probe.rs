@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use super::cluster::{Answer, Cluster};
 use super::failure::Failure;
 use super::history::History;
+use super::route::Route;
 use super::settings::DEADLINE;
 
 /// The latest outcome, and when it came.
@@ -30,15 +31,19 @@ impl Probe {
 
     /// Never returns.
     pub(super) async fn run(self: Arc<Self>, cluster: Arc<Cluster>) {
-        let mut order: Vec<usize> = cluster.order().collect();
+        let mut route = Route::new(&cluster);
         loop {
             let mut outcome = Ok(());
-            for _ in 0..order.len() {
-                outcome = Box::pin(write_nothing(&cluster, order[0])).await;
+            route.follow();
+            for _ in cluster.order() {
+                outcome = Box::pin(write_nothing(&cluster, route.at())).await;
                 match &outcome {
-                    Err(failure) if !failure.is_of_the_cluster() => order.rotate_left(1),
+                    Err(failure) if !failure.is_of_the_cluster() => route.skip(),
                     Ok(()) | Err(_) => break,
                 }
+            }
+            if outcome.is_ok() {
+                route.keep();
             }
             *self.0.lock() = Some((outcome, Instant::now()));
             tokio::time::sleep(PAUSE).await;

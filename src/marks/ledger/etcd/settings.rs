@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::OpenError;
+use crate::base::pause::Pause;
 use crate::clients::etcd;
 /// Certificates for connections to etcd. The files are read again for each connection, so that renewed ones
 /// need no restart.
@@ -87,6 +88,11 @@ impl Settings {
     pub(super) fn renewal_deadline(&self) -> Duration {
         (self.owner_ttl / 6).clamp(RENEWAL_MIN, DEADLINE)
     }
+
+    /// The pauses between renewals that fail. They too are so short that several fit into one lease.
+    pub(super) fn renewal_pauses(&self) -> Pause {
+        Pause::new(PAUSE_MIN, (self.owner_ttl / 10).clamp(PAUSE_MIN, PAUSE_MAX))
+    }
 }
 
 impl Login {
@@ -113,5 +119,7 @@ impl Tls {
 /// etcd makes leases longer that are too short for its election timeout.
 const TTL_MIN: Duration = Duration::from_secs(2);
 const RENEWAL_MIN: Duration = Duration::from_millis(300);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How long a member may take for one request before the next member is asked.
 pub(super) const DEADLINE: Duration = Duration::from_secs(2);

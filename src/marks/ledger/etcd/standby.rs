@@ -75,6 +75,7 @@ pub(super) async fn look_once(cluster: &Cluster) -> Result<Seen, OpenError> {
 pub(super) async fn look(cluster: &Cluster) -> Result<Seen, LookError> {
     let read = reading(&cluster.keys);
     let (mut unreachable, mut untrusted) = (None, None);
+    let first = cluster.preferred();
     for at in cluster.order() {
         let before = cluster.history.lock().latest();
         let answer = cluster
@@ -90,6 +91,7 @@ pub(super) async fn look(cluster: &Cluster) -> Result<Seen, LookError> {
         let origin = answer.origin().map_err(|_| LookError::Unreachable)?;
         match judge(cluster, before, origin, &answer) {
             Ok(seen) => {
+                cluster.prefer(first, at);
                 cluster.answered(at);
                 return Ok(seen);
             }

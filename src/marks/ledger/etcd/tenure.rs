@@ -19,9 +19,9 @@ use parking_lot::Mutex;
 use super::cluster::Cluster;
 use super::failure::Failure;
 use super::leases::keep_alive;
+use super::route::Route;
 use super::settings::DEADLINE;
 use crate::base::clock::boot_now;
-use crate::base::pause::Pause;
 use crate::base::{Clock, Moment};
 use crate::decide::owner::{Overlap, Revision, Turn, Validity};
 
@@ -195,8 +195,8 @@ impl Renewal<'_> {
             tell,
         };
         let owner_ttl = self.cluster.settings.owner_ttl;
-        let mut pause = Pause::new(PAUSE_MIN, (owner_ttl / 10).clamp(PAUSE_MIN, PAUSE_MAX));
-        let mut order = self.cluster.order().collect::<Vec<_>>();
+        let mut pause = self.cluster.settings.renewal_pauses();
+        let mut route = Route::new(self.cluster);
         let mut wait = owner_ttl / 3;
         let mut chances = LAST_CHANCES;
         loop {
@@ -205,7 +205,8 @@ impl Renewal<'_> {
             self.tenure
                 .is_long_lapsed
                 .store(is_long_lapsed, Ordering::Relaxed);
-            let at = order[0];
+            route.follow();
+            let at = route.at();
             let renewal = async {
                 // A renewal without an answer may still arrive and keep the lease alive. Then no instance
                 // could admit writes. So after a long lapse, only a member that answers gets renewals.
@@ -221,6 +222,7 @@ impl Renewal<'_> {
                 Ok(sent_at) => {
                     let ttl = self.tenure.lease.ttl;
                     watch.renewed(sent_at, ttl);
+                    route.keep();
                     pause.reset();
                     chances = LAST_CHANCES;
                     self.tenure.is_long_lapsed.store(false, Ordering::Relaxed);
@@ -233,7 +235,7 @@ impl Renewal<'_> {
                 }
                 Err(Missed::Failure(failure)) => {
                     tracing::debug!(%failure, "the lease was not renewed; the next member is asked");
-                    order.rotate_left(1);
+                    route.skip();
                     wait = pause.next();
                     if boot_now() > watch.validity.until() {
                         self.cluster.unanswered(&failure);
@@ -298,7 +300,5 @@ impl Renewal<'_> {
 
 /// The longest time until a lapse is noticed that happened while the machine was suspended.
 const SLICE: Duration = Duration::from_millis(100);
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// How often after a long lapse etcd may answer, and the renewal still fail, before the tenure is given up.
 const LAST_CHANCES: u8 = 3;

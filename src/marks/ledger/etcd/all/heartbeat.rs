@@ -19,10 +19,12 @@ use super::turn::RETIRED;
 use super::values::{ALIVE, EMPTY, FLOORS, TURN, WATCHED};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::base::pause::Pause;
 use crate::decide::owner::{Turn, Validity};
 use crate::marks::ledger::etcd::cluster::Answer;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::leases::keep_alive;
+use crate::marks::ledger::etcd::route::Route;
 use crate::marks::ledger::etcd::standby::{LookError, look};
 use crate::marks::ledger::etcd::tenure::{Lease, Missed, Watch};
 
@@ -36,7 +38,8 @@ pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(T
     let mut heartbeat = Heartbeat {
         member,
         lease: member.tenure.lease,
-        order: member.cluster.order().collect(),
+        route: Route::new(&member.cluster),
+        pause: member.cluster.settings.renewal_pauses(),
         streams: None,
         next_listing: Instant::now(),
     };
@@ -65,8 +68,8 @@ pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(T
 struct Heartbeat<'m> {
     member: &'m Membership,
     lease: Lease,
-    /// The first member of etcd is the one in use.
-    order: Vec<usize>,
+    route: Route<'m>,
+    pause: Pause,
     streams: Option<(WatchStream, Beats<'m>)>,
     next_listing: Instant,
 }
@@ -77,6 +80,9 @@ type Beats<'m> = Pin<Box<dyn Future<Output = Failure> + 'm>>;
 impl<'m> Heartbeat<'m> {
     /// Does what is due next. After a listing, it gives the moment before that was sent.
     async fn step(&mut self) -> Result<Option<Moment>, Missed> {
+        if self.route.follow() {
+            (self.streams, self.next_listing) = (None, Instant::now());
+        }
         if self.next_listing <= Instant::now() {
             return self.list().await.map(Some);
         }
@@ -91,7 +97,8 @@ impl<'m> Heartbeat<'m> {
         tokio::select! {
             biased;
             failure = beats => return Err(Missed::Failure(failure)),
-            () = sleep_until(self.next_listing) => {}
+            () = sleep_until(self.next_listing) => self.pause.reset(),
+            () = self.route.outdated() => {}
             news = news.message() => match news {
                 Ok(Some(news)) if !news.canceled() => self.hear(&news)?,
                 Ok(_) => return Err(Missed::Failure(Failure::Unreachable("the watch has ended".to_owned()))),
@@ -105,7 +112,7 @@ impl<'m> Heartbeat<'m> {
         let (member, cluster, keys) = (self.member, &self.member.cluster, &self.member.cluster.keys);
         let (sent_at, deadline) = (boot_now(), cluster.settings.renewal_deadline());
         cluster
-            .catch_up_at(self.order[0], deadline)
+            .catch_up_at(self.route.at(), deadline)
             .await
             .map_err(Missed::Failure)?;
         let (answer, turn, floors) = tokio::try_join!(
@@ -113,7 +120,8 @@ impl<'m> Heartbeat<'m> {
             self.read(keys.of_gate(TURN, member.id), GetOptions::new()),
             self.read(keys.floors(), GetOptions::new().with_keys_only())
         )?;
-        cluster.answered(self.order[0]);
+        self.route.keep();
+        cluster.answered(self.route.at());
         if turn.kvs().is_empty() {
             return Err(Missed::Over(RETIRED.to_owned()));
         }
@@ -143,7 +151,7 @@ impl<'m> Heartbeat<'m> {
             let mut client = client.kv_client().max_decoding_message_size(ANSWER_BYTES_MAX);
             client.get(key.clone(), Some(options.clone())).await
         };
-        let asking = cluster.ask_at(self.order[0], cluster.settings.renewal_deadline(), read);
+        let asking = cluster.ask_at(self.route.at(), cluster.settings.renewal_deadline(), read);
         Box::pin(asking).await.map_err(Missed::Failure)
     }
 
@@ -157,22 +165,22 @@ impl<'m> Heartbeat<'m> {
             watcher.watch(cluster.keys.at(WATCHED), Some(options)).await
         };
         // The lease must not depend on a watch that fails at once.
-        keep_alive(cluster, self.order[0], self.lease.id, self.deadline()).await?;
+        beat(self.member, self.route.at(), self.lease).await?;
         self.streams = Some((
-            cluster.on(self.order[0], self.deadline(), open).await?,
+            cluster.on(self.route.at(), deadline(self.lease), open).await?,
             self.beats(),
         ));
         Ok(())
     }
 
     fn beats(&self) -> Beats<'m> {
-        let (member, at, lease, deadline) = (self.member, self.order[0], self.lease, self.deadline());
+        let (member, at, lease) = (self.member, self.route.at(), self.lease);
         let mut sent_at = Instant::now();
         Box::pin(async move {
             loop {
                 sleep_until(sent_at + lease.ttl / BEATS).await;
                 sent_at = Instant::now();
-                if let Err(failure) = keep_alive(&member.cluster, at, lease.id, deadline).await {
+                if let Err(failure) = beat(member, at, lease).await {
                     return failure;
                 }
             }
@@ -221,7 +229,7 @@ impl<'m> Heartbeat<'m> {
 
     /// Turns to the next member of etcd. Gives a reason if the membership can't go on with any.
     async fn recover(&mut self, failure: &Failure) -> Option<String> {
-        self.order.rotate_left(1);
+        self.route.skip();
         (self.streams, self.next_listing) = (None, Instant::now());
         if matches!(failure, Failure::Foreign(_))
             && let Err(unseen @ (LookError::Untrusted(_) | LookError::Fatal(_))) =
@@ -229,23 +237,23 @@ impl<'m> Heartbeat<'m> {
         {
             return Some(unseen.to_string());
         }
-        sleep(if failure.is_of_the_cluster() {
-            4 * PAUSE
-        } else {
-            PAUSE
-        })
-        .await;
+        sleep(self.pause.next()).await;
         None
     }
+}
 
-    /// So short that another member can be asked before the lease ends.
-    fn deadline(&self) -> Duration {
-        self.lease.ttl / BEATS
-    }
+/// One sign of life.
+async fn beat(member: &Membership, at: usize, lease: Lease) -> Result<(), Failure> {
+    keep_alive(&member.cluster, at, lease.id, deadline(lease)).await?;
+    Ok(())
+}
+
+/// So short that another member can be asked before the lease ends.
+fn deadline(lease: Lease) -> Duration {
+    lease.ttl / BEATS
 }
 
 /// How many signs of life fit into one lease.
 const BEATS: u32 = 4;
-const PAUSE: Duration = Duration::from_millis(50);
 const LISTING_PAUSE_MAX: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;

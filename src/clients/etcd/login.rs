@@ -1,0 +1,221 @@
+//! The login at one member of etcd. Each login costs etcd a password hash, also if its client has given up, so logins
+//! can keep a slow etcd busy for ever. Therefore all requests share one attempt, that attempt outlives them, and its
+//! token outlives the connection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use etcd_client::{Channel, Client, Error};
+use http::{HeaderValue, Request};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status};
+use tower::util::BoxCloneSyncService;
+use tower::{ServiceExt, service_fn};
+
+use super::{INVALID_ARGUMENT, chain, code_of, needs_login};
+use crate::base::pause::Pause;
+use crate::net::task;
+
+/// Gives the user and the password, or the status that requests then fail with. It is called for each attempt.
+pub(crate) type Credentials = Arc<dyn Fn() -> Result<(String, String), Status> + Send + Sync>;
+
+/// All clones share the token.
+#[derive(Clone)]
+pub(crate) struct Login {
+    /// `None` if no user is configured.
+    credentials: Option<Credentials>,
+    state: Arc<Mutex<State>>,
+}
+
+struct State {
+    /// `None` also if etcd has no users.
+    token: Option<HeaderValue>,
+    /// How many logins have succeeded.
+    count: u64,
+    /// Requests wait for the next login.
+    is_over: bool,
+    /// No request has succeeded since the latest login.
+    is_unproven: bool,
+    /// When the first request was sent after the last answer, among those whose token etcd checks.
+    silent_since: Option<Instant>,
+    /// The attempt that runs, or the one that has failed, until its pause is over.
+    attempt: Option<Attempt>,
+    pause: Pause,
+}
+
+type Attempt = watch::Receiver<Option<Result<(), Status>>>;
+
+impl Login {
+    pub(crate) fn new(credentials: Option<Credentials>) -> Login {
+        let state = State {
+            token: None,
+            count: 0,
+            is_over: true,
+            is_unproven: false,
+            silent_since: None,
+            attempt: None,
+            pause: Pause::new(PAUSE_MIN, PAUSE_MAX),
+        };
+        Login {
+            credentials,
+            state: Arc::new(Mutex::new(state)),
+        }
+    }
+
+    /// Sends a request with a client that was made for this login. Logs in first if that is needed, and again if etcd
+    /// refuses the token. Each change of a user or a role ends all logins with JWT, and such changes often come in a row.
+    pub(crate) async fn ask<T>(
+        &self,
+        client: &Client,
+        request: impl AsyncFn(Client) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let Some(credentials) = &self.credentials else {
+            return request(client.clone()).await;
+        };
+        let mut logins_left = LOGINS_MAX;
+        loop {
+            if let Some(attempt) = self.attempt_to_wait_for(client, credentials) {
+                outcome_of(attempt).await?;
+            }
+            let count = self.state.lock().count;
+            let answer = request(client.clone()).await;
+            self.state.lock().note(count, answer.as_ref().err());
+            if logins_left == 0 || !answer.as_ref().is_err_and(needs_login) {
+                return answer;
+            }
+            logins_left -= 1;
+        }
+    }
+
+    /// A token that only meets silence is replaced too, while requests go on with it. etcd's simple tokens name an index
+    /// of its log, and a restored etcd holds their requests until it has reached that index.
+    fn attempt_to_wait_for(&self, client: &Client, credentials: &Credentials) -> Option<Attempt> {
+        let mut state = self.state.lock();
+        let is_doubtful = state.silent_since.is_some_and(|at| at.elapsed() > SILENCE_MAX);
+        if state.attempt.is_none() && (state.is_over || is_doubtful) {
+            let delay = match std::mem::take(&mut state.is_unproven) {
+                true => state.pause.next(),
+                false => Duration::ZERO,
+            };
+            let (tell, attempt) = watch::channel(None);
+            let (login, client, credentials) = (self.clone(), client.clone(), Arc::clone(credentials));
+            task::spawn(async move {
+                sleep(delay).await;
+                login.attempt(&client, &credentials, &tell).await;
+            });
+            state.attempt = Some(attempt);
+        }
+        state.attempt.clone().filter(|_| state.is_over)
+    }
+
+    async fn attempt(
+        &self,
+        client: &Client,
+        credentials: &Credentials,
+        tell: &watch::Sender<Option<Result<(), Status>>>,
+    ) {
+        let late = || Status::deadline_exceeded(format!("no answer to the login within {ATTEMPT_MAX:?}"));
+        let outcome = timeout(ATTEMPT_MAX, authenticate(client, credentials)).await;
+        match outcome.unwrap_or_else(|_| Err(late())) {
+            Ok(token) => {
+                self.state.lock().take_token(token);
+                tell.send_replace(Some(Ok(())));
+            }
+            Err(status) => {
+                let is_refused = code_of(&status) == INVALID_ARGUMENT;
+                let pause = self.state.lock().pause.next() * if is_refused { REFUSAL_FACTOR } else { 1 };
+                tell.send_replace(Some(Err(status)));
+                sleep(pause).await;
+            }
+        }
+        let mut state = self.state.lock();
+        (state.attempt, state.silent_since) = (None, None);
+    }
+
+    /// A channel that adds the token to each request.
+    pub(super) fn around(&self, channel: Channel) -> Channel {
+        if self.credentials.is_none() {
+            return channel;
+        }
+        let state = Arc::clone(&self.state);
+        Channel::Custom(BoxCloneSyncService::new(service_fn(move |mut request| {
+            let is_checked = state.lock().sign(&mut request);
+            let (answer, state) = (channel.clone().oneshot(request), Arc::clone(&state));
+            async move {
+                let answer = answer.await;
+                if is_checked && answer.is_ok() {
+                    state.lock().silent_since = None;
+                }
+                answer
+            }
+        })))
+    }
+}
+
+impl State {
+    /// Adds the token. True if all versions of etcd check it for this request.
+    fn sign<B>(&mut self, request: &mut Request<B>) -> bool {
+        let path = request.uri().path();
+        let is_checked = path.starts_with("/etcdserverpb.KV/") || path.ends_with("/LeaseGrant");
+        // Some versions refuse a login that carries an expired token.
+        let Some(token) = self.token.clone().filter(|_| !path.ends_with("/Authenticate")) else {
+            return false;
+        };
+        request.headers_mut().insert("token", token);
+        if is_checked {
+            self.silent_since.get_or_insert_with(Instant::now);
+        }
+        is_checked
+    }
+
+    fn take_token(&mut self, token: Option<HeaderValue>) {
+        self.token = token;
+        self.count += 1;
+        (self.is_over, self.is_unproven) = (false, true);
+    }
+
+    /// Learns from the end of a request that was sent after `count` logins.
+    fn note(&mut self, count: u64, error: Option<&Error>) {
+        match error {
+            _ if count != self.count => {}
+            Some(error) => self.is_over |= needs_login(error),
+            None => {
+                self.is_unproven = false;
+                self.pause.reset();
+            }
+        }
+    }
+}
+
+async fn outcome_of(mut attempt: Attempt) -> Result<(), Status> {
+    let outcome = attempt.wait_for(Option::is_some).await.ok();
+    let outcome = outcome.and_then(|outcome| outcome.clone());
+    outcome.unwrap_or_else(|| Err(Status::cancelled("the login has ended with its thread")))
+}
+
+/// Gives no token if this etcd has no users. etcdctl goes on then too.
+async fn authenticate(client: &Client, credentials: &Credentials) -> Result<Option<HeaderValue>, Status> {
+    let (user, password) = credentials()?;
+    match client.auth_client().authenticate(user, password).await {
+        Ok(answer) => {
+            let mut token = HeaderValue::from_str(answer.token())
+                .map_err(|_| Status::new(Code::Internal, "etcd's login token is no text"))?;
+            token.set_sensitive(true);
+            Ok(Some(token))
+        }
+        Err(error) if error.to_string().contains("authentication is not enabled") => Ok(None),
+        Err(Error::GRpcStatus(status)) => Err(status),
+        Err(other) => Err(Status::unavailable(chain(&other))),
+    }
+}
+
+/// How often one request logs in again.
+const LOGINS_MAX: u8 = 5;
+const ATTEMPT_MAX: Duration = Duration::from_secs(15);
+const SILENCE_MAX: Duration = Duration::from_secs(10);
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// A wrong password costs etcd a hash too, and only an operator can change it.
+const REFUSAL_FACTOR: u32 = 8;

@@ -1,0 +1,121 @@
+//! One member of etcd: the connection and the login that all requests to it share.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use etcd_client::Client;
+use parking_lot::Mutex;
+use tokio::time::timeout;
+use tonic::Status;
+use tonic::transport::Endpoint;
+
+use super::failure::Failure;
+use super::settings::{DEADLINE, Settings};
+use crate::clients::etcd::{self, Credentials, Login};
+
+pub(super) struct Member {
+    pub(super) endpoint: String,
+    connection: Mutex<Option<Arc<Connection>>>,
+    login: Login,
+    /// Whether this member has another history. The log says it once.
+    pub(super) foreign: Mutex<bool>,
+}
+
+struct Connection {
+    client: Client,
+    made_at: Instant,
+    has_answered: AtomicBool,
+}
+
+impl Member {
+    pub(super) fn new(endpoint: &str, settings: &Settings) -> Member {
+        let credentials = settings.login.clone().map(|login| -> Credentials {
+            Arc::new(move || {
+                let password = login.password().map_err(Status::permission_denied)?;
+                Ok((login.username.clone(), password))
+            })
+        });
+        Member {
+            endpoint: endpoint.to_owned(),
+            connection: Mutex::new(None),
+            login: Login::new(credentials),
+            foreign: Mutex::new(false),
+        }
+    }
+
+    /// Sends one request. The deadline includes the wait for a connection and for a login.
+    pub(super) async fn ask<T>(
+        &self,
+        settings: &Settings,
+        deadline: Duration,
+        request: impl AsyncFn(Client) -> Result<T, etcd_client::Error>,
+    ) -> Result<T, Failure> {
+        let connection = self.connection(settings).await?;
+        let Ok(answer) = timeout(deadline, self.login.ask(&connection.client, request)).await else {
+            if !connection.is_opening() {
+                self.give_up(&connection);
+            }
+            return Err(self.unreachable(&format!("no answer within {deadline:?}")));
+        };
+        connection.has_answered.store(true, Ordering::Relaxed);
+        answer.map_err(|error| match Failure::of(&error) {
+            Failure::Unreachable(what) => {
+                self.give_up(&connection);
+                self.unreachable(&what)
+            }
+            Failure::LoginOver => Failure::Denied(match settings.login {
+                Some(_) => "etcd refuses the login token that it has just issued".to_owned(),
+                None => "a login is required; set store.username and store.password_file".to_owned(),
+            }),
+            failure => failure,
+        })
+    }
+
+    /// The present connection, or a new one, which connects with its first request.
+    async fn connection(&self, settings: &Settings) -> Result<Arc<Connection>, Failure> {
+        if let Some(connection) = &*self.connection.lock() {
+            return Ok(Arc::clone(connection));
+        }
+        let tune = |endpoint: Endpoint| {
+            endpoint
+                .http2_keep_alive_interval(PING_AFTER)
+                .keep_alive_timeout(PING_TIMEOUT)
+                .keep_alive_while_idle(false)
+                .connect_timeout(DEADLINE)
+        };
+        let tls = settings.tls_of(&self.endpoint, "h2");
+        let tls = tls.map_err(|why| self.unreachable(&why))?;
+        let client = etcd::client(&self.endpoint, tls.as_ref(), &self.login, tune).await;
+        let connection = Arc::new(Connection {
+            client: client.map_err(|error| self.unreachable(&etcd::chain(&error)))?,
+            made_at: Instant::now(),
+            has_answered: AtomicBool::new(false),
+        });
+        *self.connection.lock() = Some(Arc::clone(&connection));
+        Ok(connection)
+    }
+
+    /// The next request gets a new connection, unless this one was replaced already.
+    fn give_up(&self, connection: &Arc<Connection>) {
+        self.connection
+            .lock()
+            .take_if(|present| Arc::ptr_eq(present, connection));
+    }
+
+    fn unreachable(&self, what: &str) -> Failure {
+        Failure::Unreachable(format!("{}: {what}", self.endpoint))
+    }
+}
+
+impl Connection {
+    /// The handshakes can take longer than a request with a short deadline waits.
+    fn is_opening(&self) -> bool {
+        !self.has_answered.load(Ordering::Relaxed) && self.made_at.elapsed() < DEADLINE
+    }
+}
+
+/// A connection with an open request gets a ping after this silence. etcd closes the connections of clients
+/// that ping more often than each 5 s.
+const PING_AFTER: Duration = Duration::from_secs(6);
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
