@@ -245,6 +245,7 @@ impl<'m> Heartbeat<'m> {
 /// One sign of life.
 async fn beat(member: &Membership, at: usize, lease: Lease) -> Result<(), Failure> {
     keep_alive(&member.cluster, at, lease.id, deadline(lease)).await?;
+    member.contact.update(|contact| contact.renewed(boot_now()));
     Ok(())
 }
 

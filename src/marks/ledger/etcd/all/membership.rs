@@ -7,9 +7,11 @@ use std::time::Instant;
 
 use tokio::sync::{Notify, Semaphore};
 
+use super::contact::Contact;
 use super::link::CrewState;
 use super::roster::{Gate, Roster};
 use super::values::{LostValue, State};
+use crate::base::clock::boot_now;
 use crate::decide::crew::GateId;
 use crate::decide::proof::{Agreement, Case, Wait};
 use crate::decide::rules::Forgetting;
@@ -23,6 +25,7 @@ pub(super) struct Membership {
     pub id: GateId,
     pub tenure: Arc<Tenure>,
     pub roster: RefCell<Roster>,
+    pub contact: Cell<Contact>,
     pub keeper: RefCell<Option<Weak<dyn KeeperHandle>>>,
     /// This gate's cases for the lost sessions in the roster.
     pub lost_cases: RefCell<HashMap<LostId, LostCase>>,
@@ -62,6 +65,7 @@ impl Membership {
             id,
             tenure: Arc::clone(tenure),
             roster: RefCell::default(),
+            contact: Cell::new(Contact::new(tenure.lease.ttl, boot_now())),
             keeper: RefCell::default(),
             lost_cases: RefCell::default(),
             own_lost: RefCell::default(),

@@ -7,6 +7,7 @@
 
 mod acts;
 mod batch;
+mod contact;
 mod entering;
 mod forgetting;
 mod heartbeat;

@@ -2,7 +2,8 @@
 //! its keys.
 //!
 //! Retiring a gate that still runs is safe. Its transactions fail from then on, and its wait begins only when this
-//! gate has seen the retirement, so it outlasts that gate's last renewal.
+//! gate has seen the retirement, so it outlasts that gate's last renewal. But that gate then loses the answers that it waits
+//! for, so [`super::contact`] says how long it may be silent.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -18,6 +19,8 @@ use super::values::{
     revision_is,
 };
 use super::{outside, settling};
+use crate::base::clock::boot_now;
+use crate::base::pause::Pause;
 use crate::decide::crew::{GateId, Want};
 use crate::decide::proof::{Leftovers, UncleanRun, Wait};
 use crate::marks::ledger::etcd::jobs::WriterExit;
@@ -28,22 +31,24 @@ use crate::observe::paced;
 /// Never returns.
 pub(super) async fn run(member: &Membership) -> WriterExit {
     let watching = async {
-        let mut silent_since = HashMap::new();
+        let (mut silent_since, mut pause) = (HashMap::new(), Pause::new(TICK, PAUSE_MAX));
         loop {
-            if let Err(error) = watch(member, &mut silent_since).await {
+            let outcome = watch(member, &mut silent_since).await;
+            if let Err(error) = &outcome {
                 paced!(debug, %error, "a gate that has ended can't be dealt with now");
             }
-            sleep(TICK).await;
+            sleep(pause.after(&outcome)).await;
         }
     };
     // Apart, because it can take long.
     let clearing = async {
-        let mut settled_since = HashMap::new();
+        let (mut settled_since, mut pause) = (HashMap::new(), Pause::new(5 * TICK, PAUSE_MAX));
         loop {
-            if let Err(error) = clear_up(member, &mut settled_since).await {
+            let outcome = clear_up(member, &mut settled_since).await;
+            if let Err(error) = &outcome {
                 paced!(debug, %error, "the keys of a gate that has ended can't be deleted now");
             }
-            sleep(5 * TICK).await;
+            sleep(pause.after(&outcome)).await;
         }
     };
     let showing = async {
@@ -77,12 +82,13 @@ fn lasting(
 
 async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>) -> Result<(), ReadError> {
     let (cluster, keys) = (&member.cluster, &member.cluster.keys);
-    // etcd can end all leases at once by mistake. So a gate first mends its own, and leaves the others time for that.
+    // A gate first mends its own lease.
     let alive = member.roster.borrow().alive.clone();
     let is_silent = |id, gate: &Gate| {
         gate.value.state == State::Active && alive.contains(&member.id) && !alive.contains(&id)
     };
-    for (id, gate, revision) in lasting(member, silent_since, GRACE, is_silent) {
+    let grace = member.contact.get().grace(boot_now());
+    for (id, gate, revision) in lasting(member, silent_since, grace, is_silent) {
         let unchanged = [
             revision_is(keys.of_gate(GATE, id), revision),
             revision_is(keys.of_gate(ALIVE, id), 0),
@@ -277,7 +283,7 @@ fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
 }
 
 const TICK: Duration = Duration::from_millis(100);
-const GRACE: Duration = Duration::from_millis(400);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// How long a gate leaves the clearing up to each older one.
 const OTHERS_FIRST: Duration = Duration::from_secs(2);
 const ORPHAN_AFTER: Duration = Duration::from_secs(10);
