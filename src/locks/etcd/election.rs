@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::PAUSE;
 use super::cluster::Cluster;
 use super::url_error::EtcdUrlError;
+use crate::base::pause::Pause;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::servers::{PATIENCE, PATIENCE_MAX, within};
@@ -81,7 +82,7 @@ impl Election for EtcdElection {
                 }
                 self.receive().await;
                 if !matches!(self.watch, Watch::Open(..)) {
-                    sleep(PAUSE).await;
+                    sleep(Pause::jittered(PAUSE)).await;
                 }
             };
             if timeout(QUIET_MAX, news).await.is_err() {

@@ -32,6 +32,7 @@ use super::naming::Naming;
 use super::obstacle::{Obstacle, Progress};
 use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner, random_id};
 use crate::base::clock::boot_now;
+use crate::base::pause::Pause;
 use crate::base::{Moment, TokenFormat};
 use crate::endpoint::lock_url::{Form, LockUrl};
 
@@ -225,7 +226,7 @@ impl EtcdLock {
                     }
                 }
             }
-            sleep(PAUSE).await;
+            sleep(Pause::jittered(PAUSE)).await;
         };
         // On a slow network, the renewal can be due again as soon as it has ended.
         let _or_it_is_time_to_renew = timeout(self.until_renewal().max(self.ttl / 20), change).await;

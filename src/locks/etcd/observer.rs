@@ -12,6 +12,7 @@ use super::super::{Doing, Number, Trouble};
 use super::cluster::Cluster;
 use super::{PAUSE, created, oldest};
 use crate::base::Token;
+use crate::base::pause::Pause;
 
 pub(super) struct EtcdObserver {
     etcd: Cluster,
@@ -64,7 +65,7 @@ impl Observer for EtcdObserver {
                 News::Nothing => Ok(Changes::Some(Vec::new())),
                 News::Gap => {
                     (self.revision, self.watch) = (None, None);
-                    sleep(PAUSE).await;
+                    sleep(Pause::jittered(PAUSE)).await;
                     self.list(prefix).await
                 }
             }
@@ -131,7 +132,7 @@ impl EtcdObserver {
                     self.watch = Some((watch, connection));
                     return Ok(News::Answer(answer));
                 }
-                Ok(_broken) => sleep(PAUSE).await,
+                Ok(_broken) => sleep(Pause::jittered(PAUSE)).await,
                 Err(_quiet) => quiet = Some((watch, connection)),
             }
         }

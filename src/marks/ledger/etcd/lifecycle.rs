@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
+use tokio::time::timeout;
 
 use super::all::{self, CrewState, EnterError, Entered, Service};
 use super::cluster::Cluster;
@@ -114,7 +115,8 @@ impl Lifecycle {
             // Done now, so that an instance that can't read the marks fails at its start, and not when it is
             // needed.
             if !self.could_read.replace(true)
-                && let Err(error) = all_marks(&self.cluster, seen.origin.revision).await
+                && let Ok(Err(error)) =
+                    timeout(TRIAL_MAX, all_marks(&self.cluster, seen.origin.revision)).await
             {
                 return self.fatal(error);
             }
@@ -418,3 +420,5 @@ const POLL_MAX: Duration = Duration::from_millis(500);
 /// How long an instance lets others take over first, if it has lost the prefix because its renewals came too
 /// late. Each of them looks at least once in this time.
 const OTHERS_FIRST: Duration = Duration::from_secs(1);
+/// How long a standby tries to read the marks. If etcd's history changes meanwhile, only the next look can tell.
+const TRIAL_MAX: Duration = Duration::from_secs(300);

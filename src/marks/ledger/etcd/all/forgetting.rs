@@ -18,6 +18,7 @@ use super::idle::Idleness;
 use super::membership::Membership;
 use super::values::{USE, mark_of, nested, none_below, revision_is};
 use crate::base::Token;
+use crate::base::pause::Pause;
 use crate::decide::crew::Level;
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Wait};
@@ -34,11 +35,15 @@ use crate::observe::paced;
 
 /// Never returns.
 pub(super) async fn run(member: &Membership) -> WriterExit {
+    let mut pause = Pause::new(TICK, DEADLINE);
     loop {
         let rules = Arc::clone(&member.forgetting.borrow());
-        if is_on_duty(member, &rules)
-            && let Ok(revision) = latest(&member.cluster).await
-        {
+        if !is_on_duty(member, &rules) {
+            sleep(TICK).await;
+            continue;
+        }
+        let revision = latest(&member.cluster).await;
+        if let Ok(revision) = revision {
             let deleting = Mutex::new(());
             let sweeper = |after| Sweeper {
                 member,
@@ -57,7 +62,7 @@ pub(super) async fn run(member: &Membership) -> WriterExit {
                 () = Box::pin(follow(member, &sweepers, revision)) => {}
             }
         }
-        sleep(TICK).await;
+        sleep(pause.after(&revision)).await;
     }
 }
 
@@ -69,7 +74,9 @@ fn is_on_duty(member: &Membership, rules: &Arc<Forgetting>) -> bool {
 /// Runs the sweepers while the leaves after `known_at` are watched. Returns if etcd has compacted some that were
 /// missed, so that all times have to begin again.
 async fn follow(member: &Membership, sweepers: &[Sweeper<'_>], mut known_at: i64) {
+    let mut pause = Pause::new(TICK, DEADLINE);
     loop {
+        let began = Instant::now();
         tokio::select! {
             biased;
             watched = watch(member, sweepers, &mut known_at) => match watched {
@@ -78,7 +85,10 @@ async fn follow(member: &Membership, sweepers: &[Sweeper<'_>], mut known_at: i64
             },
             _never = join_all(sweepers.iter().map(Sweeper::run)) => {}
         }
-        sleep(TICK).await;
+        if began.elapsed() > DEADLINE {
+            pause.reset();
+        }
+        sleep(pause.next()).await;
     }
 }
 
@@ -137,7 +147,7 @@ impl<'m> Sweeper<'m> {
             sleep(pause).await;
             pause = self.sweep().await.unwrap_or_else(|error| {
                 paced!(debug, %error, "no mark is forgotten while the store fails");
-                self.period().min(DEADLINE)
+                Pause::jittered(self.period().min(DEADLINE))
             });
         }
     }
