@@ -36,6 +36,7 @@ mod programs;
 mod proof;
 mod random_holders;
 mod refused_statements;
+mod round_trips;
 mod rules;
 mod set_mysql;
 mod set_postgres;

@@ -15,6 +15,7 @@ pub mod processes;
 pub mod redis;
 pub mod relay;
 pub mod released;
+pub mod round_trips;
 pub mod secrets;
 
 /// Says that the calling test, or a part of it, can't run here. `.ci/test` doesn't count it as passed.

@@ -18,5 +18,7 @@ mod plain;
 mod proof;
 mod queues;
 mod random_holders;
+mod round_trips;
 mod several_rules;
 mod transactions;
+mod transactions_ahead;

@@ -18,7 +18,7 @@ fn start() -> (Server, Gate) {
 }
 
 /// Sends commands, which semicolons separate, in one write. Returns their replies in the same form.
-fn run(client: &mut Client, commands: &str) -> String {
+pub fn run(client: &mut Client, commands: &str) -> String {
     let commands: Vec<&str> = commands.split("; ").collect();
     client.send_all(&commands);
     client.replies(commands.len()).join("; ")

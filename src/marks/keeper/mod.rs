@@ -65,7 +65,7 @@ pub(crate) use self::raises::Access;
 use self::raises::RaiseLog;
 use self::recent::Recent;
 pub use self::session_watch::SessionWatch;
-pub(crate) use self::sessions::Recorded;
+pub(crate) use self::sessions::{Recorded, Recording};
 use self::sweeper::Sweeper;
 use self::timer::Timer;
 use self::token_order::TokenOrder;

@@ -1,7 +1,9 @@
 //! The record of this gate's sessions at its backends. With it, this gate or another one can end them later.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
@@ -28,6 +30,15 @@ pub(crate) struct Recorded {
     ends: Vec<Moment>,
 }
 
+/// A record that is on its way to the ledger. A drop erases it.
+#[derive(Debug)]
+pub(crate) struct Recording {
+    /// It has no session yet.
+    recorded: Recorded,
+    session: Session,
+    answer: Option<oneshot::Receiver<Result<(), StoreError>>>,
+}
+
 impl Keeper {
     /// Records the backends of a configuration, before its listeners serve. It may wait for the ledger.
     ///
@@ -38,7 +49,8 @@ impl Keeper {
         sessions.map_or(Ok(()), |sessions| sessions.describe(reaches))
     }
 
-    /// Records a session. No fenced write may go out on its connection before this has returned.
+    /// Records a session. No fenced write may go out on its connection before this has returned. A record that
+    /// has `begun` earlier counts if it says the same, and has not failed.
     ///
     /// # Errors
     /// The ledger has failed, so the session must not write.
@@ -46,10 +58,40 @@ impl Keeper {
         self: &Arc<Self>,
         session: Session,
         settle_after: Duration,
+        begun: Option<Box<Recording>>,
     ) -> Result<Recorded, StoreError> {
+        if let Some(begun) = begun
+            && begun.recorded.is_for(self)
+            && (&begun.session, begun.recorded.settle_after) == (&session, settle_after)
+            && let Ok(recorded) = begun.finish().await
+        {
+            return Ok(recorded);
+        }
+        self.begin_record(session, settle_after).finish().await
+    }
+
+    /// Starts an admission. If that has to wait, `beside` starts other work for the ledger, such as a record, and
+    /// both share a round trip. After `None` the caller has to poll the admission with a waker of its own.
+    pub(crate) fn admit_beside<T>(
+        &self,
+        mut admission: Pin<&mut impl Future<Output = T>>,
+        mut beside: impl FnMut(),
+    ) -> Option<T> {
+        let mut outcome = None;
+        self.raise_together(
+            || match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+                Poll::Ready(ready) => outcome = Some(ready),
+                Poll::Pending => beside(),
+            },
+        );
+        outcome
+    }
+
+    /// Gives a session's record to the ledger, and doesn't wait. [`Keeper::record`] has to follow.
+    pub(crate) fn begin_record(self: &Arc<Self>, session: Session, settle_after: Duration) -> Recording {
         let number = self.doubts.next_session.fetch_add(1, Ordering::Relaxed);
         // Without a session, a drop only erases the record.
-        let mut recorded = Recorded {
+        let recorded = Recorded {
             keeper: Arc::clone(self),
             number,
             session: None,
@@ -57,17 +99,20 @@ impl Keeper {
             doubts: Vec::new(),
             ends: Vec::new(),
         };
-        if let Some(sessions) = self.ledger.footprint().sessions {
+        let answer = self.ledger.footprint().sessions.map(|sessions| {
             let (tell, answer) = oneshot::channel();
             sessions.record(
                 number,
                 session.clone(),
                 Box::new(move |result| drop(tell.send(result))),
             );
-            answer.await.unwrap_or(Err(StoreError::Closed))?;
+            answer
+        });
+        Recording {
+            recorded,
+            session,
+            answer,
         }
-        recorded.session = Some(session);
-        Ok(recorded)
     }
 
     /// The sessions in question. Whoever can look for one at its store calls [`Keeper::report`].
@@ -111,6 +156,16 @@ impl Keeper {
         if let Presence::Shared(crew) = self.ledger.footprint().presence {
             crew.reconsider();
         }
+    }
+}
+
+impl Recording {
+    async fn finish(mut self) -> Result<Recorded, StoreError> {
+        if let Some(answer) = self.answer {
+            answer.await.unwrap_or(Err(StoreError::Closed))?;
+        }
+        self.recorded.session = Some(self.session);
+        Ok(self.recorded)
     }
 }
 

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use super::keys::Keys;
 use super::link::OwnUser;
@@ -125,9 +126,8 @@ const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// A command that the table lacks may be new on the server. Then the table is read again, but only if it is
 /// older than this.
 const TABLE_AGE_MIN: Duration = Duration::from_secs(1);
-/// How long an open connection may take to answer a PING. After that a new one is tried, because the old one
-/// may be dead.
-const PING_MAX: Duration = Duration::from_secs(5);
+/// How long an open connection may take to answer. After that a new one is tried, because the old one may be dead.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 impl Control {
     /// Makes a control connection to a listener's server. It is opened for the first question. Each question
@@ -190,10 +190,12 @@ impl Control {
         self.in_time(async {
             let mut held = self.line.connection.lock().await;
             if let Some(mut connection) = held.take()
-                && self.check_run(&mut connection).await.is_ok()
+                && self.fits(&mut connection).await
                 && match anew {
                     true => connection.read_at.elapsed() < TABLE_AGE_MIN,
-                    // Clients that connect together share a `PING`. So they also share the commit of their records.
+                    // Only a restart takes commands away, and this is the run that has the session.
+                    false if self.run.is_some() && matches!(connection.run, Run::Is(_)) => true,
+                    // Clients that connect together share a `PING`.
                     false => connection.pinged_at > Some(called_at) || is_alive(&mut connection).await,
                 }
             {
@@ -285,8 +287,9 @@ impl Control {
         self.in_time(async {
             let mut held = self.line.connection.lock().await;
             if let Some(mut connection) = held.take()
-                && self.check_run(&mut connection).await.is_ok()
-                && let Ok(answers) = exchange_all(&mut connection.conn, questions).await
+                && self.fits(&mut connection).await
+                && let Ok(Ok(answers)) =
+                    timeout(SILENCE_MAX, exchange_all(&mut connection.conn, questions)).await
             {
                 *held = Some(connection);
                 return Ok(answers);
@@ -301,11 +304,11 @@ impl Control {
 
     /// While a question is under way, the connection is taken out of `self.line.connection`. After an error or a
     /// timeout it is dropped. If it went back, the next question would read this question's answer.
-    async fn in_time<T>(
+    pub(super) async fn in_time<T>(
         &self,
         question: impl Future<Output = Result<T, ControlError>>,
     ) -> Result<T, ControlError> {
-        let answered = tokio::time::timeout(self.line.patience, question).await;
+        let answered = timeout(self.line.patience, question).await;
         answered.unwrap_or(Err(ControlError::Late(self.line.patience)))
     }
 
@@ -331,6 +334,11 @@ impl Control {
         };
         self.check_run(&mut connection).await?;
         Ok(connection)
+    }
+
+    /// Whether an older connection leads to the server that has to answer.
+    async fn fits(&self, connection: &mut OpenConnection) -> bool {
+        matches!(timeout(SILENCE_MAX, self.check_run(connection)).await, Ok(Ok(())))
     }
 
     /// It only asks if a session's run is known. So a proxy that closes a connection for `INFO` is never asked.
@@ -370,24 +378,32 @@ pub async fn log_in(conn: &mut Conn, user: &User) -> Result<(), ControlError> {
 /// Whether the server behind an older connection answers on it.
 async fn is_alive(connection: &mut OpenConnection) -> bool {
     let sent_at = Instant::now();
-    let answer = tokio::time::timeout(PING_MAX, exchange(&mut connection.conn, &[b"PING"])).await;
+    let answer = timeout(SILENCE_MAX, exchange(&mut connection.conn, &[b"PING"])).await;
     connection.pinged_at = matches!(answer, Ok(Ok(_))).then_some(sent_at);
     connection.pinged_at.is_some()
 }
 
+/// Asks all questions in one round trip.
 async fn exchange_all<const N: usize>(conn: &mut Conn, questions: [&[&[u8]]; N]) -> io::Result<[Value; N]> {
+    let mut outbox = Buf::default();
+    for question in questions {
+        write_command(outbox.end(), question.iter().copied());
+    }
+    // The gate's questions change nothing that is fenced.
+    conn.send_whole(&mut Flight::unfenced(), &mut outbox).await?;
     let mut answers = [const { Value::Null }; N];
-    for (answer, question) in answers.iter_mut().zip(questions) {
-        *answer = exchange(conn, question).await?;
+    for answer in &mut answers {
+        *answer = read_answer(conn).await?;
     }
     Ok(answers)
 }
 
 async fn exchange(conn: &mut Conn, words: &[&[u8]]) -> io::Result<Value> {
-    let mut outbox = Buf::default();
-    write_command(outbox.end(), words.iter().copied());
-    // The gate's questions change nothing that is fenced.
-    conn.send_whole(&mut Flight::unfenced(), &mut outbox).await?;
+    let [answer] = exchange_all(conn, [words]).await?;
+    Ok(answer)
+}
+
+async fn read_answer(conn: &mut Conn) -> io::Result<Value> {
     let mut decoder = Decoder::default();
     loop {
         let taken = decoder.take(&mut conn.inbox, ANSWER_BYTES_MAX);

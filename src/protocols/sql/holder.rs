@@ -13,6 +13,7 @@ use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
+use self::record::FirstRecord;
 pub(super) use self::record::Record;
 use super::identity::{ProofState, Remote};
 use super::link::{ClientLink, End};
@@ -63,6 +64,7 @@ pub struct Holder<'k, D: Dialect> {
     watch: Option<SessionWatch<'k>>,
     /// There is one during a statement or a transaction, so that a stop waits for its end.
     busy: Option<Busy<'k>>,
+    first_record: FirstRecord,
     alarm: Alarm,
 }
 
@@ -103,6 +105,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             has_unread_token: false,
             watch: None,
             busy: None,
+            first_record: FirstRecord::default(),
             alarm: Alarm::default(),
         }
     }

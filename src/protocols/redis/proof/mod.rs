@@ -18,7 +18,7 @@ pub(super) use self::client_logins::ClientLogin;
 use self::client_logins::Login;
 use self::identity::{CLIENT_ID, SessionId, client_id};
 use self::parts::{ENTERPRISE, HELLO, MODULE_LIST, modules, modules_or_unlisted, other_product};
-pub(super) use self::survey::{Survey, Surveyed};
+pub(super) use self::survey::{Rights, Survey, Surveyed};
 use super::link::{OwnUser, connect, log_in};
 use super::run::{INFO, run_id};
 use super::settings::Settings;

@@ -41,7 +41,12 @@ pub(super) fn modules_or_unlisted(answer: &Value) -> Vec<String> {
 /// Asks for these modules on the control connection.
 pub(in crate::protocols::redis) async fn ask_modules(control: &Control) -> Result<Vec<String>, ControlError> {
     let [hello] = control.ask_all([HELLO]).await?;
-    match modules(&hello) {
+    modules_after(&hello, control).await
+}
+
+/// The same if the control connection has this answer to [`HELLO`].
+pub(super) async fn modules_after(hello: &Value, control: &Control) -> Result<Vec<String>, ControlError> {
+    match modules(hello) {
         Some(names) => Ok(names),
         None => Ok(modules_or_unlisted(&control.ask_all([MODULE_LIST]).await?[0])),
     }

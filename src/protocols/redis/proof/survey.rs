@@ -6,14 +6,29 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::identity::{CLIENT_ID, client_id};
-use super::parts::ask_modules;
+use super::parts::{HELLO, modules_after};
 use crate::config::Cover;
 use crate::protocols::redis::control::{Control, ControlError};
 use crate::protocols::redis::run::{INFO, run_id};
 
-/// One core's latest result for one address, and until when it counts.
+/// What one core knows of the backend at one address.
 #[derive(Debug, Default)]
-pub(in crate::protocols::redis) struct Survey(Mutex<Option<(Instant, Surveyed)>>);
+pub(in crate::protocols::redis) struct Survey {
+    /// The latest result, and until when it counts.
+    latest: Mutex<Option<(Instant, Surveyed)>>,
+    /// Sessions that need a new result share one attempt.
+    asking: tokio::sync::Mutex<()>,
+    rights: Mutex<Option<Rights>>,
+}
+
+/// Whether the clients' users may ask who their connections are.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(in crate::protocols::redis) enum Rights {
+    /// All of them so far.
+    Full,
+    /// One of them may not.
+    Lacking,
+}
 
 #[derive(Clone, Debug)]
 pub(in crate::protocols::redis) enum Surveyed {
@@ -45,23 +60,56 @@ impl Surveyed {
 
 impl Survey {
     pub(in crate::protocols::redis) async fn of(&self, control: &Control) -> Result<Surveyed, ControlError> {
-        let known = self.0.lock().clone();
-        if let Some((_, surveyed)) =
-            known.filter(|(until, known)| Instant::now() < *until && known.fits(control))
-        {
+        if let Some(surveyed) = self.valid_for(control) {
             return Ok(surveyed);
         }
-        let surveyed = match control.ask_all([CLIENT_ID, INFO]).await {
-            Ok([id, info]) => Surveyed::Replies {
-                control: run_id(&info).zip(client_id(&id)),
-                modules: ask_modules(control)
-                    .await
-                    .unwrap_or_else(|_| vec![Cover::UNLISTED.into()]),
-            },
-            Err(ControlError::Broken(_)) => Surveyed::Closes,
-            Err(error) => return Err(error),
-        };
-        *self.0.lock() = Some((Instant::now() + VALID_FOR, surveyed.clone()));
-        Ok(surveyed)
+        control
+            .in_time(async {
+                let _only_one = self.asking.lock().await;
+                if let Some(surveyed) = self.valid_for(control) {
+                    return Ok(surveyed);
+                }
+                let surveyed = ask(control).await?;
+                *self.latest.lock() = Some((Instant::now() + VALID_FOR, surveyed.clone()));
+                Ok(surveyed)
+            })
+            .await
+    }
+
+    /// The rights to expect, if a session may ask its questions before it calls [`Survey::of`]. A result that is
+    /// too old allows that only once, so a backend that has begun to close connections closes only one.
+    pub(in crate::protocols::redis) fn permit(&self) -> Option<Rights> {
+        let (rights, mut latest) = ((*self.rights.lock())?, self.latest.lock());
+        let replies = matches!(*latest, Some((_, Surveyed::Replies { .. })));
+        latest.take_if(|(until, _)| *until <= Instant::now());
+        replies.then_some(rights)
+    }
+
+    /// A session has got its answers.
+    pub(in crate::protocols::redis) fn note(&self, rights: Rights) {
+        let mut known = self.rights.lock();
+        *known = Some(rights).max(*known);
+    }
+
+    fn valid_for(&self, control: &Control) -> Option<Surveyed> {
+        let (until, surveyed) = self.latest.lock().clone()?;
+        (Instant::now() < until && surveyed.fits(control)).then_some(surveyed)
+    }
+}
+
+async fn ask(control: &Control) -> Result<Surveyed, ControlError> {
+    let (answers, modules) = match control.ask_all([CLIENT_ID, INFO, HELLO]).await {
+        Ok([id, info, hello]) => (Ok([id, info]), modules_after(&hello, control).await.ok()),
+        // It may have closed the connection only for `HELLO`.
+        Err(ControlError::Broken(_)) => (control.ask_all([CLIENT_ID, INFO]).await, None),
+        Err(error) => return Err(error),
+    };
+    match answers {
+        Ok([id, info]) => Ok(Surveyed::Replies {
+            control: run_id(&info).zip(client_id(&id)),
+            modules: modules.unwrap_or_else(|| vec![Cover::UNLISTED.into()]),
+        }),
+        Err(ControlError::Broken(_)) => Ok(Surveyed::Closes),
+        Err(error) => Err(error),
     }
 }

@@ -32,6 +32,8 @@ pub(super) enum Occasion<'o> {
     /// It is to be sent now. `behind` are the commands after it. `has_raised`: its raise has begun earlier.
     Turn {
         ahead: &'o mut RaisedAhead,
+        /// Begins the session's record, if the request needs one.
+        record: Option<&'o mut (dyn FnMut(&Relay<'_>) + Send)>,
         behind: &'o [u8],
         has_raised: bool,
     },
@@ -77,10 +79,26 @@ impl Request {
         let mut alarm = Alarm::default();
         let waiting = applicant.wait(env.keeper, &asks, access, self.patience, &mut alarm, pending());
         let (mut waiting, mut outcome) = (pin!(waiting), None);
-        if let Occasion::Turn { ahead, behind, .. } = occasion {
+        if let Occasion::Turn {
+            ahead,
+            mut record,
+            behind,
+            ..
+        } = occasion
+        {
             // The server gets the earlier commands first, because a raise would cut them.
             while relay.pump()? {}
-            outcome = ahead.arrive_with_next(relay, waiting.as_mut(), resources, behind);
+            let looks_ahead = ahead.is_due(relay, resources, behind);
+            if looks_ahead || record.is_some() {
+                outcome = env.keeper.admit_beside(waiting.as_mut(), || {
+                    if let Some(record) = &mut record {
+                        record(relay);
+                    }
+                    if looks_ahead {
+                        ahead.begin(relay, resources, behind);
+                    }
+                });
+            }
         }
         if outcome.is_none() {
             let _shared = is_new.then(|| share_login(relay));

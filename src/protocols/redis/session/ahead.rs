@@ -6,9 +6,6 @@
 //! answer in a way that changes the meaning of later ones, and before a raise could make an earlier command stale.
 
 use std::collections::{HashMap, VecDeque};
-use std::future::Future;
-use std::pin::Pin;
-use std::task::{Context, Poll, Waker};
 
 use super::client::{Transaction, Words};
 use super::fence;
@@ -59,36 +56,9 @@ impl RaisedAhead {
         self.present += 1;
     }
 
-    /// Polls the admission of the present command, whose client has logged in. If it has to wait, this starts the
-    /// raises of the commands in `behind` too. After `None` the caller has to poll it with a waker of its own.
-    pub(super) fn arrive_with_next<T>(
-        &mut self,
-        relay: &Relay<'_>,
-        mut admission: Pin<&mut impl Future<Output = T>>,
-        resources: &[Resource],
-        behind: &[u8],
-    ) -> Option<T> {
-        let keeper = relay.env.keeper;
-        // A request that the server has not got yet could be cut by one of the raises.
-        let is_settled = !relay.server.has_requests() && !relay.is_ending && !relay.env.serving.is_replaced();
-        let mut outcome = None;
-        // The last look may only have joined the resources, or the gate has left them since.
-        let is_not_begun = |asks: &[Ask<'_>]| {
-            keeper.would_raise(asks) && !asks.iter().any(|ask| keeper.fences.is_joining(ask.name))
-        };
-        let has_more = self.is_empty() || is_not_begun(&asks(resources));
-        if !behind.is_empty() && has_more && is_settled && !keeper.store_is_failing() {
-            keeper.raise_together(|| {
-                match admission.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-                    Poll::Ready(ready) => outcome = Some(ready),
-                    Poll::Pending => self.raise_ahead(relay, resources, behind),
-                }
-            });
-        }
-        outcome
-    }
-
-    fn raise_ahead(&mut self, relay: &Relay<'_>, resources: &[Resource], behind: &[u8]) {
+    /// Starts the raises of the commands in `behind`. The present command waits for these `resources`, and its client
+    /// has logged in.
+    pub(super) fn begin(&mut self, relay: &Relay<'_>, resources: &[Resource], behind: &[u8]) {
         for raise in self.find_raises(relay, resources, behind) {
             let applicant = relay.env.applicant(raise.write, &raise.stated);
             let access = |index: usize| raise.resources[index].access();
@@ -103,6 +73,19 @@ impl RaisedAhead {
                 (Ok(_) | Err(_), _) => {}
             }
         }
+    }
+
+    /// Whether [`RaisedAhead::begin`] is safe and may find something. Ask before the present command's admission begins.
+    pub(super) fn is_due(&self, relay: &Relay<'_>, resources: &[Resource], behind: &[u8]) -> bool {
+        let keeper = relay.env.keeper;
+        // A request that the server has not got yet could be cut by one of the raises.
+        let is_settled = !relay.server.has_requests() && !relay.is_ending && !relay.env.serving.is_replaced();
+        // The last look may only have joined the resources, or the gate has left them since.
+        let is_not_begun = |asks: &[Ask<'_>]| {
+            keeper.would_raise(asks) && !asks.iter().any(|ask| keeper.fences.is_joining(ask.name))
+        };
+        let has_more = self.is_empty() || is_not_begun(&asks(resources));
+        !behind.is_empty() && has_more && is_settled && !keeper.store_is_failing()
     }
 
     fn find_raises(&self, relay: &Relay<'_>, resources: &[Resource], mut behind: &[u8]) -> Vec<Raise> {

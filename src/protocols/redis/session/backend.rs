@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::sync::Arc;
 
+use super::End;
 use super::decision::NotSent;
 use super::record::Record;
 use super::relay::Relay;
@@ -17,21 +18,58 @@ use crate::protocols::redis::keys::Keys;
 /// Opens the connection that belongs to this client, unless it is open.
 /// `logs_in`: the command gives a password or a name, so a token may follow.
 pub(super) async fn reach(relay: &mut Relay<'_>, record: &mut Record, logs_in: bool) -> Result<(), NotSent> {
-    if !relay.server.is_connected() {
-        let conn = connect(relay, logs_in).await?;
-        relay.server.connect(conn);
-        // The table is read at once, so that the first write does not have to wait for it. If this fails,
-        // each command that needs the table asks again.
-        match table(relay).await {
-            Err(NotSent::End(end)) => return Err(end.into()),
-            Err(_) => return Ok(()),
-            Ok(_) => {}
-        }
+    let is_new = open(relay, logs_in).await?;
+    if !logs_in && record.is_unknown_holder(relay) {
+        // The answers tell the server's run, which saves the round trip that checks the table.
+        record.ask_at_once(relay);
+        record.listen(relay).await?;
+    }
+    if is_new && !has_table(relay).await? {
+        return Ok(());
     }
     if !logs_in && record.is_unknown_holder(relay) {
         record.identify(relay).await?;
     }
     Ok(())
+}
+
+/// The same for `MULTI`. If possible, it goes in the same round trip as the gate's questions. [`catch_up`] has to
+/// follow it.
+pub(super) async fn reach_for_multi(relay: &mut Relay<'_>, record: &mut Record) -> Result<(), NotSent> {
+    let is_new = open(relay, false).await?;
+    record.ask_at_once(relay);
+    if record.is_done() || record.is_asking() {
+        return Ok(());
+    }
+    if is_new {
+        has_table(relay).await?;
+    }
+    Ok(record.identify(relay).await?)
+}
+
+/// Gets what [`reach_for_multi`] has not waited for.
+pub(super) async fn catch_up(relay: &mut Relay<'_>, record: &mut Record) -> Result<(), End> {
+    record.listen(relay).await?;
+    has_table(relay).await.map(drop)
+}
+
+/// Returns whether the connection is new.
+async fn open(relay: &mut Relay<'_>, logs_in: bool) -> Result<bool, NotSent> {
+    let is_new = !relay.server.is_connected();
+    if is_new {
+        let conn = connect(relay, logs_in).await?;
+        relay.server.connect(conn);
+    }
+    Ok(is_new)
+}
+
+/// Reads the table early, so that the first write does not have to wait for it. If this fails, each command that
+/// needs the table asks again.
+async fn has_table(relay: &mut Relay<'_>) -> Result<bool, End> {
+    match table(relay).await {
+        Err(NotSent::End(end)) => Err(end),
+        read => Ok(read.is_ok()),
+    }
 }
 
 /// The server's command table. It is read once for each connection.

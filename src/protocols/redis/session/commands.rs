@@ -1,6 +1,6 @@
 //! Takes the client's commands: decides about each one, and then sends or answers it.
 
-use super::backend::{reach, table};
+use super::backend::{catch_up, reach, table};
 use super::client::{Disposition, Progress, ReceivedCommand};
 use super::decision::{Decided, Decision, NotSent};
 use super::fast_path::FastPath;
@@ -34,6 +34,8 @@ pub(super) async fn take_commands(relay: &mut Relay<'_>, judge: &mut Judge) -> R
             break;
         }
     }
+    // Its `EXEC` has not come with it, or was refused.
+    relay.server.release_multi();
     let input = &relay.client.input;
     if input.has_ended && !relay.client.is_gone {
         // Don't wait if the rest of a command will never come, or if the client of a blocked command has
@@ -60,6 +62,7 @@ async fn take_command(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<bool, 
     };
     let decided = decide(relay, judge, &command).await;
     let comes_again = matches!(decided, Ok(Decision::Again));
+    let is_multi = matches!(decided, Ok(Decision::Send(ReplyKind::Multi, ..)));
     let disposition = match decided {
         Ok(decision) => carry_out(relay, decision, &command),
         Err(not_sent) => hold_back(relay, not_sent, &command)?,
@@ -70,6 +73,9 @@ async fn take_command(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<bool, 
     relay.client.input.take_back(command, disposition);
     if comes_again {
         relay.resume_pop();
+    }
+    if is_multi {
+        Box::pin(catch_up(relay, &mut judge.record)).await?;
     }
     if disposition == Disposition::Postponed {
         ask_for_auth(relay, judge).await?;
@@ -156,7 +162,8 @@ async fn ask_for_auth(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<(), En
 pub(super) fn may_take(relay: &Relay<'_>) -> bool {
     let input = &relay.client.input;
     // The rest of a command does not have to wait for earlier replies.
-    let is_free = input.progress != Progress::Commands || !relay.pending.ends_with_barrier();
+    let is_free = input.progress != Progress::Commands
+        || !(relay.pending.ends_with_barrier() || relay.waits_for_multi());
     !input.is_empty() && is_free && may_take_rest(relay)
 }
 

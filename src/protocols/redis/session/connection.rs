@@ -2,7 +2,7 @@
 //! and tokens, transactions, subscriptions, `QUIT`, `CLIENT REPLY`.
 
 use super::access;
-use super::backend::reach;
+use super::backend::{reach, reach_for_multi};
 use super::decision::{Decided, Decision, NotSent};
 use super::fence::{self, refuse_token};
 use super::judge::Judge;
@@ -33,7 +33,7 @@ pub(super) async fn decide<'a>(
             "ERR the gate does not take this command inside a transaction".into(),
         ));
     }
-    let kind = match command {
+    let mut kind = match command {
         ConnectionCommand::Fence => return fence::decide(relay, &words[1..]),
         ConnectionCommand::ClientReply(how) => return set_replies(relay, how),
         ConnectionCommand::ReplicaAck => return Ok(Decision::Done),
@@ -70,7 +70,10 @@ pub(super) async fn decide<'a>(
     };
     let logs_in = matches!(kind, ReplyKind::Naming(_));
     let lasts = kind.is_subscription() || matches!(kind, ReplyKind::Sync | ReplyKind::Monitor);
-    let mut reached = reach(relay, &mut judge.record, logs_in).await;
+    let mut reached = match kind {
+        ReplyKind::Multi => reach_for_multi(relay, &mut judge.record).await,
+        _ => reach(relay, &mut judge.record, logs_in).await,
+    };
     if lasts && reached.is_ok() {
         reached = need_place(relay).await;
     }
@@ -80,8 +83,11 @@ pub(super) async fn decide<'a>(
         relay.is_ending = true;
         return Err(not_sent);
     }
-    if matches!(kind, ReplyKind::Multi) {
-        judge.record.identify(relay).await?;
+    if matches!((&kind, words), (ReplyKind::Multi, [_]))
+        && relay.may_assume_multi()
+        && !judge.record.is_asking()
+    {
+        kind = ReplyKind::AssumedMulti;
     } else if is_caching(words) {
         judge.record.identify_before_prefix(relay).await?;
     }
@@ -126,7 +132,13 @@ async fn decide_exec<'a>(relay: &mut Relay<'a>, judge: &mut Judge, behind: &[u8]
         None => transaction.abort_error(),
         Some(queued) => {
             match judge.admit_transaction(relay, &queued, behind).await {
-                Ok((flight, resources)) => return Ok(Decision::Send(ReplyKind::Exec, flight, resources)),
+                Ok((flight, resources)) => {
+                    // The gate could not end a command that blocks because `MULTI` is refused.
+                    if !queued.may_block {
+                        relay.release_admitted();
+                    }
+                    return Ok(Decision::Send(ReplyKind::Exec, flight, resources));
+                }
                 Err(NotSent::End(end)) => return Err(end.into()),
                 Err(NotSent::Refused(error)) => relay.env.refuse(&error.for_command("exec"), &relay.profile),
                 // These come only from a client without the server's password.

@@ -3,7 +3,7 @@
 
 use super::client::Transaction;
 use super::decision::{Decided, Decision, NotSent};
-use super::relay::Relay;
+use super::relay::{QUEUED, Relay};
 use crate::base::{Labels, Reason};
 use crate::decide::rules::redis::{Carrier, Change, Misplaced, Place, RedisRules, Unread};
 use crate::decide::rules::{BY_LOCK, Scope};
@@ -43,8 +43,8 @@ pub(super) fn decide<'a>(relay: &mut Relay<'a>, arguments: &[&[u8]]) -> Decided<
     let Some(transaction) = &mut relay.profile.transaction else {
         return Ok(Decision::Answer(b"+OK\r\n".to_vec()));
     };
-    match transaction.own_elements.add() {
-        true => Ok(Decision::Answer(b"+QUEUED\r\n".to_vec())),
+    match transaction.count_fence() {
+        true => Ok(Decision::Answer(QUEUED.to_vec())),
         false => Err(ErrorReply::new(Reason::BadRequest, TOO_OFTEN).into()),
     }
 }

@@ -83,9 +83,12 @@ impl Judge {
         let uncompared = (claims.is_uncompared() && act.identity.carries_token())
             .then(|| warnings.sample(|| rules.miss(&act, keys.of(words, write), claims)));
         self.used.note_all(&self.notes.claims, &relay.profile.identity);
+        let mut may_block =
+            command.is_some_and(|command| may_block(&command.name, command.flags.blocking, words));
         // Nothing waits in a transaction, and the gate's own question would become a part of it.
-        let may_block = relay.profile.transaction.is_none()
-            && command.is_some_and(|command| may_block(&command.name, command.flags.blocking, words));
+        if let Some(transaction) = &mut relay.profile.transaction {
+            transaction.may_block |= std::mem::take(&mut may_block);
+        }
         // Libraries send commands such as `INFO` when they connect, and a holder may begin with a read that isn't compared.
         if relay.server.is_spare()
             && relay.profile.transaction.is_none()
@@ -156,7 +159,7 @@ impl Judge {
         write: bool,
         behind: &[u8],
     ) -> Result<Admitted<'a>, NotSent> {
-        let claims = &self.notes.claims;
+        let (claims, mut resources) = (&self.notes.claims, Resources::new());
         match claims.verdict() {
             Verdict::Refuse(objection) => return Err(objected(objection, claims, command).into()),
             Verdict::Pass => relay.env.gate.count_free(claims),
@@ -170,6 +173,9 @@ impl Judge {
                     return self.admit(relay, request, behind).await;
                 }
                 request.look(relay.env.keeper)?;
+                if write && relay.server.is_holding() {
+                    resources = request.resources;
+                }
             }
         }
         if let Some(transaction) = &mut relay.profile.transaction {
@@ -180,7 +186,7 @@ impl Judge {
             let added = transaction.add(claims, write);
             added.map_err(|objection| objected(objection, &transaction.claims, command))?;
         }
-        Ok((Flight::unfenced(), Resources::new()))
+        Ok((Flight::unfenced(), resources))
     }
 
     /// Carries out the verdict on all commands of a transaction together.
@@ -244,8 +250,11 @@ impl Judge {
             check_login(relay)?;
             // The text goes to the log only.
             let left = || ErrorReply::new(Reason::Draining, "the client left while its command waited");
+            let needs_record = request.write && !self.record.is_done();
+            let mut record = |relay: &Relay<'_>| self.record.begin(relay);
             let turn = Occasion::Turn {
                 ahead,
+                record: if needs_record { Some(&mut record) } else { None },
                 behind,
                 has_raised,
             };
@@ -254,7 +263,7 @@ impl Judge {
             admitted.flight
         };
         gate.count_through(&request.resources, has_raised);
-        // After the admission, so that a refused client costs no record. No raise waits for the flight meanwhile.
+        // A client that is refused at once costs no record. No raise waits for the flight meanwhile.
         if flight.is_fenced_write() && !self.record.is_done() {
             Box::pin(self.record.write(relay, &request)).await?;
         }

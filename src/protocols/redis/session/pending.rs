@@ -125,6 +125,11 @@ impl<'a> PendingReplies<'a> {
         self.row.iter().any(|reply| reply.kind.is_the_servers())
     }
 
+    /// Whether no reply of the server is to come behind the first one.
+    pub fn awaits_only_first(&self) -> bool {
+        !self.row.iter().skip(1).any(|reply| reply.kind.is_the_servers())
+    }
+
     /// Whether the server may have got a fenced write to which it has not replied.
     pub fn has_committed_write(&self) -> bool {
         let mut flights = self.row.iter().map(|reply| &reply.request.flight);
@@ -190,16 +195,45 @@ impl<'a> PendingReplies<'a> {
         reply.kind = ReplyKind::Own(answer);
         // Dropping the old flight ends it, because it has not committed.
         reply.request.flight = Flight::unfenced();
-        for later in self.row.range_mut(index + 1..) {
+        self.move_requests(index + 1, |place| place - len);
+        len
+    }
+
+    /// Adds the reply to a request of the gate that was put at this place, in front of all unsent ones.
+    pub fn put_first(&mut self, place: Range<u64>) {
+        let index = self.next_unsent_index().unwrap_or(self.row.len());
+        self.move_requests(index, |later| later + (place.end - place.start));
+        let reply = PendingReply::new(ReplyKind::Ignored, Flight::unfenced(), place);
+        self.row.insert(index, reply);
+    }
+
+    fn move_requests(&mut self, from: usize, moved: impl Fn(u64) -> u64) {
+        for later in self.row.range_mut(from..) {
             if later.kind.is_the_servers() {
-                later.request.begins -= len;
+                later.request.begins = moved(later.request.begins);
                 // A request that is still coming from the client has no end yet.
                 if later.request.ends != u64::MAX {
-                    later.request.ends -= len;
+                    later.request.ends = moved(later.request.ends);
                 }
             }
         }
-        len
+    }
+
+    /// The entries behind the last `MULTI`, from back to front.
+    pub fn behind_multi(&mut self) -> impl Iterator<Item = &mut PendingReply<'a>> {
+        let backwards = self.row.iter_mut().rev();
+        backwards.take_while(|reply| !matches!(reply.kind, ReplyKind::AssumedMulti))
+    }
+
+    /// The server has refused the `MULTI` before the first entries, so each of its commands stands alone.
+    pub fn dissolve_transaction(&mut self) {
+        for reply in &mut self.row {
+            match reply.kind {
+                ReplyKind::Multi | ReplyKind::AssumedMulti => break,
+                ReplyKind::Exec => reply.kind = ReplyKind::Plain,
+                _ => reply.in_transaction = false,
+            }
+        }
     }
 
     /// Gives the first request that was not sent whole another flight.
@@ -316,16 +350,13 @@ impl<'a> PendingReplies<'a> {
         None
     }
 
-    /// Takes the first entry if it is an answer of the gate's own. The answer is empty if the client wants
-    /// none.
-    pub fn next_own(&mut self) -> Option<Vec<u8>> {
+    /// Takes the first entry if it is an answer of the gate's own. Also says whether the client wants it.
+    pub fn next_own(&mut self) -> Option<(Vec<u8>, bool)> {
         let first = self.row.front_mut()?;
         let ReplyKind::Own(answer) = &mut first.kind else {
             return None;
         };
-        let answer = std::mem::take(answer);
-        let muted = self.pop().is_some_and(|own| own.muted);
-        Some(if muted { Vec::new() } else { answer })
+        Some((std::mem::take(answer), !self.pop()?.muted))
     }
 
     /// Takes the first entry.

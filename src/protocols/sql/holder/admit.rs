@@ -1,6 +1,9 @@
 //! Compares a session's tokens before its statements.
 
+use std::pin::pin;
+
 use super::Holder;
+use super::record::FirstRecord;
 use crate::gate::admission::open::enter_open;
 use crate::gate::admission::{self, Entrance};
 use crate::marks::keeper::{Flight, SessionWatch};
@@ -45,7 +48,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     }
 
     async fn enter(&mut self, client: &Stream) -> Result<Flight<'k>, End> {
-        let gate = &self.serving.gate;
+        let (gate, session) = (&self.serving.gate, self.first_session());
         let entrance = Entrance {
             decisions: gate.decisions(self.claims.rule()),
             wait_limit: &gate.wait_limit,
@@ -53,14 +56,27 @@ impl<'k, D: Dialect> Holder<'k, D> {
             by: Actor::Client(self.origin.client()),
             stated: &self.stated,
         };
-        let entered = admission::enter(
-            self.keeper,
-            &self.claims,
-            entrance,
-            &mut self.alarm,
-            client.left(),
-        )
-        .await?;
+        let entered = {
+            let mut entering = pin!(admission::enter(
+                self.keeper,
+                &self.claims,
+                entrance,
+                &mut self.alarm,
+                client.left()
+            ));
+            let at_once = session.and_then(|session| {
+                self.keeper.admit_beside(entering.as_mut(), || {
+                    let begun = self
+                        .keeper
+                        .begin_record(session.clone(), gate.listener.upstream.settle_after);
+                    self.first_record = FirstRecord::Begun(Box::new(begun));
+                })
+            });
+            match at_once {
+                Some(entered) => entered?,
+                None => entering.await?,
+            }
+        };
         if let Some(observed) = &entered.observed {
             self.tell(observed, true);
         }

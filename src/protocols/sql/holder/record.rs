@@ -9,7 +9,7 @@ use super::Holder;
 use crate::base::Reason;
 use crate::config::Listener;
 use crate::decide::proof::Session;
-use crate::marks::keeper::{Flight, Lost, Recorded};
+use crate::marks::keeper::{Flight, Lost, Recorded, Recording};
 use crate::protocols::sql::Dialect;
 use crate::protocols::sql::link::End;
 
@@ -20,6 +20,16 @@ pub(in crate::protocols::sql) struct Record {
     made: Option<Box<(Recorded, Arc<Listener>)>>,
     /// Until then, an interrupted statement may still take effect. The run after a crash needs the record to know that.
     kept_until: Option<Instant>,
+}
+
+/// How far a session's first record is. It begins while the session waits for its first raise, which can be at its login.
+#[derive(Debug, Default)]
+pub(super) enum FirstRecord {
+    #[default]
+    NotBegun,
+    Begun(Box<Recording>),
+    /// A [`Record`] has it, or has tried to.
+    Taken,
 }
 
 impl Record {
@@ -36,7 +46,7 @@ impl<D: Dialect> Holder<'_, D> {
     /// Makes sure that the session may carry this flight.
     #[inline]
     pub(in crate::protocols::sql) async fn record(
-        &self,
+        &mut self,
         flight: &Flight<'_>,
         record: &mut Record,
     ) -> Result<(), End> {
@@ -51,7 +61,17 @@ impl<D: Dialect> Holder<'_, D> {
         }
     }
 
-    async fn record_anew(&self, record: &mut Record) -> Result<(), End> {
+    /// What the first record would say, unless it has begun or isn't needed.
+    pub(super) fn first_session(&self) -> Option<Session> {
+        let gate = self.gate();
+        let is_due = matches!(self.first_record, FirstRecord::NotBegun) && self.proof_state.own.is_some();
+        (is_due && D::records_sessions(&gate.settings.options)).then(|| Session {
+            upstream: gate.listener.upstream.to_string(),
+            identity: self.identity(),
+        })
+    }
+
+    async fn record_anew(&mut self, record: &mut Record) -> Result<(), End> {
         let listener = Arc::clone(&self.gate().listener);
         let upstream = listener.upstream.to_string();
         // A reload can give the same server another URL. After a crash, its resources wait for that one's sessions.
@@ -64,9 +84,12 @@ impl<D: Dialect> Holder<'_, D> {
             return Ok(());
         }
         let identity = self.identity();
-        let recording = self
-            .keeper
-            .record(Session { upstream, identity }, listener.upstream.settle_after);
+        let begun = match std::mem::replace(&mut self.first_record, FirstRecord::Taken) {
+            FirstRecord::Begun(begun) => Some(begun),
+            FirstRecord::NotBegun | FirstRecord::Taken => None,
+        };
+        let session = Session { upstream, identity };
+        let recording = self.keeper.record(session, listener.upstream.settle_after, begun);
         let Ok(Ok(recorded)) = timeout(RECORD_MAX, recording).await else {
             let detail = "the session could not be recorded, so nothing was sent; try again";
             return Err(End::new(Reason::StoreUnavailable, detail));

@@ -7,13 +7,12 @@ use std::collections::VecDeque;
 
 use crate::wire::resp::Replies;
 
-/// Knows where the elements belong, and adds them to the reply as it passes.
+/// Knows where the elements belong, and adds them to the reply as it passes. It follows the replies and not the
+/// commands, which can be several transactions ahead.
 #[derive(Debug, Default)]
 pub struct OwnElements {
     /// For each `FENCE`, how many elements of the server stand before its own.
     places: VecDeque<u64>,
-    /// The commands that the server has queued, or has not answered yet.
-    commands: u64,
     /// The commands that the server has queued.
     queued: u64,
     stage: Stage,
@@ -32,36 +31,16 @@ enum Stage {
     Elements(u64),
 }
 
-/// How many times a transaction may have `FENCE`.
-const OWN_MAX: usize = 100_000;
-
 impl OwnElements {
-    /// Adds an element behind those of the commands so far. False if there are too many.
-    pub fn add(&mut self) -> bool {
-        let has_room = self.places.len() < OWN_MAX;
-        if has_room {
-            self.places.push_back(self.commands);
-        }
-        has_room
+    /// The gate has answered a `FENCE` with `QUEUED`.
+    pub fn note_fence(&mut self) {
+        self.places.push_back(self.queued);
     }
 
-    /// A command of the transaction goes to the server.
-    pub fn note_command(&mut self) {
-        self.commands += 1;
-    }
-
-    /// The server has answered the next command. Some errors don't abort the transaction, such as the one for
-    /// `WATCH`. Such a command has no element.
-    pub fn note_reply(&mut self, is_queued: bool) {
-        if is_queued {
-            self.queued += 1;
-            return;
-        }
-        self.commands = self.commands.saturating_sub(1);
-        let behind = self.places.iter_mut().rev();
-        for place in behind.take_while(|place| **place > self.queued) {
-            *place -= 1;
-        }
+    /// The server has queued a command. Some errors don't abort the transaction, such as the one for `WATCH`. Such
+    /// a command has no element.
+    pub fn note_queued(&mut self) {
+        self.queued += 1;
     }
 
     /// Passes the next bytes of the reply to `EXEC` on, or those of a push before it.
@@ -104,8 +83,8 @@ impl OwnElements {
         if end.is_none() && line.len() <= HEAD_BYTES_MAX {
             return taken;
         }
-        if *line == format!("*{}\r\n", self.commands).as_bytes() {
-            give(format!("*{}\r\n", self.commands + self.places.len() as u64).as_bytes());
+        if *line == format!("*{}\r\n", self.queued).as_bytes() {
+            give(format!("*{}\r\n", self.queued + self.places.len() as u64).as_bytes());
         } else {
             // A watched key has changed, and nothing has run.
             give(line);
@@ -147,12 +126,10 @@ mod tests {
             let mut elements = OwnElements::default();
             for command in queue.chars() {
                 match command {
-                    'f' => assert!(elements.add()),
-                    _ => elements.note_command(),
+                    'f' => elements.note_fence(),
+                    'q' => elements.note_queued(),
+                    _ => {}
                 }
-            }
-            for command in queue.chars().filter(|command| *command != 'f') {
-                elements.note_reply(command == 'q');
             }
             let mut given = Vec::new();
             for bytes in reply.replace(' ', "\r\n").as_bytes().chunks(piece) {

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+pub use self::elements::OwnElements;
 use self::late::LateReplies;
 pub use self::profile::{Profile, Transaction};
 use crate::base::Buf;

@@ -1,6 +1,5 @@
 //! What a client has set for its connection: its token, whether it wants replies, and its transaction.
 
-use super::elements::OwnElements;
 use crate::decide::rules::redis::{Identity, Place, RedisRules};
 use crate::decide::rules::verdict::{Claims, Objection};
 use crate::gate::upstream::Use;
@@ -46,8 +45,13 @@ pub struct Transaction {
     /// One of the commands may change something with a token that names its lock.
     pub writes_by_lock: bool,
     has_commands: bool,
-    pub own_elements: OwnElements,
+    /// One of the commands could block if it stood outside a transaction.
+    pub may_block: bool,
+    fences: usize,
 }
+
+/// How many times a transaction may have `FENCE`.
+const FENCES_MAX: usize = 100_000;
 
 impl Profile {
     /// `RESET`.
@@ -137,11 +141,16 @@ impl Transaction {
         self.first_refusal.get_or_insert_with(|| error.into());
     }
 
-    /// The answer to the `EXEC` of an aborted transaction. Some clients show only this error, so it has the reason.
+    /// The answer to the `EXEC` of this transaction, which is aborted.
     pub fn abort_error(&self) -> Vec<u8> {
+        Transaction::aborted_by(self.first_refusal.as_deref().unwrap_or_default())
+    }
+
+    /// The answer to an `EXEC` after this refusal. Some clients show only this error, so it has the reason.
+    pub fn aborted_by(refusal: &[u8]) -> Vec<u8> {
         let start = &b"-EXECABORT Transaction discarded because of previous errors."[..];
-        match self.first_refusal.as_deref() {
-            Some([b'-', line @ ..]) => [start, b" ", line].concat(),
+        match refusal {
+            [b'-', line @ ..] => [start, b" ", line].concat(),
             _ => [start, b"\r\n"].concat(),
         }
     }
@@ -149,7 +158,12 @@ impl Transaction {
     /// A command goes to the server, which queues it.
     pub fn note_command(&mut self) {
         self.has_commands = true;
-        self.own_elements.note_command();
+    }
+
+    /// Counts a `FENCE`. False if there are too many.
+    pub fn count_fence(&mut self) -> bool {
+        self.fences += 1;
+        self.fences <= FENCES_MAX
     }
 
     /// Where a `FENCE` stands that comes now.
@@ -174,8 +188,6 @@ impl Transaction {
     /// For `EXEC`: all that was queued. `None` if the transaction is aborted, and from the second call on.
     pub fn take(&mut self) -> Option<Transaction> {
         let mut queued = std::mem::take(self);
-        // The reply to `EXEC` needs them.
-        std::mem::swap(&mut self.own_elements, &mut queued.own_elements);
         self.first_refusal = queued.first_refusal.take();
         self.aborted = true;
         (!queued.aborted).then_some(queued)

@@ -25,7 +25,8 @@ pub struct PendingReply<'a> {
     pub in_transaction: bool,
     /// The client wants no reply.
     pub muted: bool,
-    /// The resources for which the command was compared, in the order of its flight's fences.
+    /// The resources for which the command was compared, in the order of its flight's fences. A write that is held
+    /// behind a `MULTI` has them before it has a flight.
     pub resources: Resources,
 }
 
@@ -49,6 +50,8 @@ pub enum ReplyKind {
     /// The same, to a question whose whole answer the gate keeps.
     Question,
     Multi,
+    /// To a `MULTI` that the server is expected to accept: see `relay/transaction.rs`.
+    AssumedMulti,
     Exec,
     Discard,
     Reset,
@@ -103,7 +106,7 @@ impl ReplyKind {
     pub(crate) fn awaited(&self) -> Awaited {
         match self {
             Self::Listing(listing) => Awaited::Listing(*listing),
-            Self::Multi => Awaited::Multi,
+            Self::Multi | Self::AssumedMulti => Awaited::Multi,
             Self::Exec => Awaited::Exec,
             _ => Awaited::Other,
         }
@@ -113,7 +116,13 @@ impl ReplyKind {
     pub fn is_barrier(&self) -> bool {
         !matches!(
             self,
-            Self::Plain | Self::Listing(_) | Self::Own(_) | Self::Ignored | Self::ClientId
+            Self::Plain
+                | Self::Listing(_)
+                | Self::Own(_)
+                | Self::Ignored
+                | Self::ClientId
+                | Self::AssumedMulti
+                | Self::Exec
         )
     }
 }

@@ -28,7 +28,7 @@ fn a_request_that_is_taken_back_moves_those_behind_it() {
     assert_eq!(places, [(10, 25), (25, u64::MAX)]);
     assert_eq!(row.next_own(), None, "the first reply comes first");
     assert!(row.complete_first(&frame(b"+OK\r\n")).is_some());
-    assert_eq!(row.next_own().as_deref(), Some(&b"-no\r\n"[..]));
+    assert_eq!(row.next_own(), Some((b"-no\r\n".to_vec(), true)));
 }
 
 #[test]
@@ -51,7 +51,10 @@ fn the_gates_own_answers_fill_the_row_until_they_are_given() {
     assert!(row.next_own().is_some());
     assert!(!row.is_full());
     row.push_own(vec![b'x'; 5], true);
-    assert_eq!(row.next_own(), Some(vec![]), "the client wants none");
+    assert!(
+        matches!(row.next_own(), Some((_, false))),
+        "the client wants none"
+    );
 }
 
 #[test]

@@ -49,12 +49,21 @@ impl<'a> Relay<'a> {
         self.give_own_answers();
     }
 
-    /// Answers the next request in place of the server, which has got no byte of it.
+    /// Refuses the next request, of which the server has got no byte.
     pub fn refuse_next(&mut self, answer: Vec<u8>) {
+        let is_of_transaction =
+            |next: &PendingReply<'_>| next.in_transaction || matches!(next.kind, ReplyKind::Exec);
+        match self.pending.next_unsent().is_some_and(is_of_transaction) {
+            true => self.refuse_transaction(answer),
+            false => self.answer_next(answer),
+        }
+    }
+
+    /// Answers the next request in place of the server, which has got no byte of it.
+    pub(super) fn answer_next(&mut self, answer: Vec<u8>) {
         let Some(next) = self.pending.next_unsent() else {
             return;
         };
-        let is_exec = matches!(next.kind, ReplyKind::Exec);
         let still_comes = next.request.ends == u64::MAX;
         debug_assert_eq!(next.request.begins, self.server.sent(), "it stands at the front");
         let len = self.pending.refuse_next(answer);
@@ -62,15 +71,6 @@ impl<'a> Relay<'a> {
         if still_comes {
             self.client.input.skip_rest();
         }
-        if is_exec {
-            self.end_transaction();
-        }
-    }
-
-    /// Gives the transaction up, and has the server discard its commands.
-    pub fn end_transaction(&mut self) {
-        self.profile.end_transaction();
-        self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
     }
 
     pub(super) fn cut_answer(&self, reply: &PendingReply<'a>, cut: Cut) -> Vec<u8> {

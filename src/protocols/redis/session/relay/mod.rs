@@ -3,14 +3,16 @@
 mod blocking;
 mod cut;
 mod replies;
+mod transaction;
 mod wait;
 
 use std::sync::Arc;
 use std::time::Instant;
 
+pub use self::transaction::QUEUED;
 pub use self::wait::WakeOn;
 use super::End;
-use super::client::{Client, Profile, Progress};
+use super::client::{Client, OwnElements, Profile, Progress, Transaction};
 use super::env::Env;
 use super::last::LastCommand;
 use super::pending::{PendingReplies, PendingReply, ReplyKind};
@@ -35,6 +37,8 @@ pub(super) struct Relay<'a> {
     pub client: Client,
     pub profile: Profile,
     pub pending: PendingReplies<'a>,
+    /// For the transaction whose replies come now.
+    own_elements: OwnElements,
     pub server: Server,
     pub last: LastCommand,
     pub alarm: Alarm,
@@ -50,6 +54,7 @@ impl<'a> Relay<'a> {
             client,
             profile,
             pending: PendingReplies::default(),
+            own_elements: OwnElements::default(),
             server,
             last: LastCommand::default(),
             alarm: Alarm::default(),
@@ -186,7 +191,17 @@ impl<'a> Relay<'a> {
         if let (Some(transaction), true) = (&mut self.profile.transaction, in_transaction) {
             transaction.note_command();
         }
-        let place = self.server.queue(write);
+        let place = match kind {
+            ReplyKind::AssumedMulti => {
+                self.profile.transaction = Some(Transaction::default());
+                self.server.hold(write)
+            }
+            ReplyKind::Exec => {
+                self.profile.end_transaction();
+                self.server.queue(write)
+            }
+            _ => self.server.queue(write),
+        };
         let reply = self.pending.push(kind, flight, place);
         reply.in_transaction = in_transaction;
         Some(reply)

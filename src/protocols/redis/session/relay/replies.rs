@@ -3,12 +3,12 @@
 use std::io;
 use std::time::Instant;
 
-use super::Relay;
+use super::{QUEUED, Relay};
 use crate::base::Reason;
 use crate::observe::paced;
 use crate::protocols::redis::command::SubscriptionKind;
 use crate::protocols::redis::session::End;
-use crate::protocols::redis::session::client::Transaction;
+use crate::protocols::redis::session::client::{OwnElements, Transaction};
 use crate::protocols::redis::session::pending::{PendingReply, ReplyKind};
 use crate::protocols::redis::session::server::Reply;
 use crate::wire::resp::Frame;
@@ -76,25 +76,25 @@ impl<'a> Relay<'a> {
     fn take_reply(&mut self) -> Result<bool, End> {
         let first = self.pending.first();
         let is_exec = first.is_some_and(|first| matches!(first.kind, ReplyKind::Exec));
-        let give = |piece: Piece<'_>| match (&mut self.profile.transaction, piece) {
-            (Some(transaction), Piece::Plain(bytes)) if is_exec => {
-                transaction
-                    .own_elements
-                    .pass(bytes, |bytes| self.client.reply(bytes));
-            }
-            (Some(transaction), Piece::Listing(listing, value)) if is_exec => {
+        let give = |piece: Piece<'_>| match piece {
+            Piece::Plain(bytes) if is_exec => self.own_elements.pass(bytes, |bytes| self.client.reply(bytes)),
+            Piece::Listing(listing, value) if is_exec => {
                 self.client
                     .reply_piece(self.env.gate, Piece::Listing(listing, value.clone()));
-                transaction
-                    .own_elements
+                self.own_elements
                     .pass_replaced(&value, |bytes| self.client.reply(bytes));
             }
-            (_, piece) => self.client.reply_piece(self.env.gate, piece),
+            piece => self.client.reply_piece(self.env.gate, piece),
         };
         match self.server.next_reply(first, give) {
             Ok(Reply::None) => return Ok(false),
             Ok(Reply::Part) => {}
-            Ok(Reply::Whole(frame)) => self.complete(&frame)?,
+            Ok(Reply::Whole(frame)) => {
+                if is_exec {
+                    self.check_exec(&frame)?;
+                }
+                self.complete(&frame)?;
+            }
             Ok(Reply::Unasked(frame)) => self.note_unasked(&frame)?,
             // Its flight is not fenced, so it can simply be dropped.
             Ok(Reply::Replication) => drop(self.pending.pop()),
@@ -126,18 +126,21 @@ impl<'a> Relay<'a> {
 
     /// Settles a command, and notes what its reply says about the connection.
     fn settle(&mut self, reply: PendingReply<'a>, frame: &Frame) {
-        if let (Some(sent), true) = (reply.sent, reply.is_fenced_write()) {
+        if let (Some(sent), true) = (reply.sent, reply.is_fenced_write() && !reply.in_transaction) {
             self.env.gate.metrics.upstream_seconds.observe(sent.elapsed());
         }
         let fine = !frame.is_error();
         if fine {
             self.server.state.is_authenticated = Some(true);
         }
-        if let (Some(transaction), true) = (&mut self.profile.transaction, reply.in_transaction) {
-            transaction.own_elements.note_reply(fine);
-        }
         match &reply.kind {
-            ReplyKind::Multi => self.server.state.takes_multi = fine,
+            _ if reply.in_transaction && fine => self.own_elements.note_queued(),
+            ReplyKind::Multi | ReplyKind::AssumedMulti => {
+                self.server.state.takes_multi = fine;
+                if fine {
+                    self.own_elements = OwnElements::default();
+                }
+            }
             ReplyKind::Naming(_) => self.server.state.takes_multi = false,
             _ => {}
         }
@@ -147,13 +150,7 @@ impl<'a> Relay<'a> {
                 self.server.state.is_authenticated = Some(!frame.starts_with(b"-NOAUTH"));
             }
             ReplyKind::ClientId => self.server.state.client_id = Some(frame.integer()),
-            ReplyKind::Exec => {
-                self.profile.end_transaction();
-                if !fine && !frame.starts_with(b"-EXECABORT") {
-                    // An old server may still have the transaction's commands.
-                    self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
-                }
-            }
+            ReplyKind::AssumedMulti => self.note_assumed_multi(reply.request.ends, fine),
             ReplyKind::Quit => self.is_ending = true,
             ReplyKind::Blocking { unblocking: Some(_) } if !fine => {
                 self.tell_why_unblocked(&reply, self.last.may_still_run(&reply, frame));
@@ -231,9 +228,14 @@ impl<'a> Relay<'a> {
     /// finished first.
     pub fn give_own_answers(&mut self) {
         while self.server.is_between_replies()
-            && let Some(answer) = self.pending.next_own()
+            && let Some((answer, is_wanted)) = self.pending.next_own()
         {
-            self.client.reply(&answer);
+            if answer == QUEUED {
+                self.own_elements.note_fence();
+            }
+            if is_wanted {
+                self.client.reply(&answer);
+            }
         }
     }
 
@@ -259,7 +261,7 @@ impl<'a> Relay<'a> {
 /// Checks that the server agrees on whether the command stands in a transaction: there it is queued or
 /// refused, and elsewhere it is never queued. If they disagree, nothing more may be sent.
 fn check_transaction(reply: &PendingReply<'_>, frame: &Frame) -> Result<(), End> {
-    let queued = frame.starts_with(b"+QUEUED\r\n");
+    let queued = frame.starts_with(QUEUED);
     if queued == reply.in_transaction || reply.in_transaction && frame.is_error() {
         return Ok(());
     }

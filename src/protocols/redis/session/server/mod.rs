@@ -4,6 +4,7 @@
 //! After [`Server::end_requests`] no request can be queued. If the server has got only a part of a command,
 //! it would take the next bytes for the rest of it.
 
+mod held;
 mod subscriptions;
 
 use std::io;
@@ -12,6 +13,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::{Duration, Instant};
 
+use self::held::Held;
 use self::subscriptions::Subscriptions;
 use super::pending::{PendingReply, ReplyKind};
 use crate::base::Buf;
@@ -31,6 +33,8 @@ pub struct Server {
     /// The server's `run_id`, once this connection has told it.
     pub run: Option<Arc<str>>,
     outbox: Buf,
+    /// The requests behind those of the outbox, which may not be sent yet.
+    held: Option<Held>,
     /// No request can be queued any more.
     has_ended: bool,
     /// Nothing is sent, because the next request has to be admitted again.
@@ -176,20 +180,35 @@ impl Server {
     #[inline]
     pub fn queue(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
         let begins = self.end();
+        match &mut self.held {
+            _ if self.has_ended => {}
+            Some(held) => write(held.bytes.end()),
+            None => write(self.outbox_end()),
+        }
+        begins..self.end()
+    }
+
+    #[inline]
+    fn outbox_end(&mut self) -> &mut Vec<u8> {
         if self.outbox.is_empty() {
             self.taken_at = Some(Instant::now());
         }
-        if !self.has_ended {
-            self.outbox.take_spare();
-            write(self.outbox.end());
-        }
-        begins..self.end()
+        self.outbox.take_spare();
+        self.outbox.end()
+    }
+
+    /// Puts a request in front of all that wait, of which the server has no byte. Returns its place.
+    pub fn put_first(&mut self, request: &[u8]) -> Range<u64> {
+        let all = [request, self.outbox.filled()].concat();
+        self.outbox.clear();
+        self.outbox_end().extend_from_slice(&all);
+        self.sent()..self.sent() + request.len() as u64
     }
 
     /// Adds the first `len` bytes of `input`, and takes them from there.
     #[inline]
     pub fn queue_from(&mut self, input: &mut Buf, len: usize) {
-        if len == input.len() && self.outbox.is_empty() && !self.has_ended {
+        if len == input.len() && self.outbox.is_empty() && !self.has_ended && !self.is_holding() {
             self.taken_at = Some(Instant::now());
             std::mem::swap(&mut self.outbox, input);
         } else {
@@ -202,7 +221,12 @@ impl Server {
     /// The number of all bytes for the server, with those that wait.
     #[inline]
     pub fn end(&self) -> u64 {
-        self.sent() + self.outbox.len() as u64
+        self.sent() + self.unsent_len() as u64
+    }
+
+    #[inline]
+    fn unsent_len(&self) -> usize {
+        self.outbox.len() + self.held.as_ref().map_or(0, |held| held.bytes.len())
     }
 
     /// The number of bytes that the socket has taken.
@@ -218,7 +242,7 @@ impl Server {
     /// How many more bytes may wait.
     #[inline]
     pub fn room(&self) -> usize {
-        OUTBOX_BYTES_MAX.saturating_sub(self.outbox.len())
+        OUTBOX_BYTES_MAX.saturating_sub(self.unsent_len())
     }
 
     /// Sends as much as the socket takes. `unsent` are the requests that were not sent whole. `None`: there
@@ -258,6 +282,7 @@ impl Server {
     pub fn drop_requests(&mut self) {
         self.end_requests();
         self.outbox.clear();
+        self.held = None;
     }
 
     // ---- replies
