@@ -20,5 +20,6 @@ mod queues;
 mod random_holders;
 mod round_trips;
 mod several_rules;
+mod slow_clients;
 mod transactions;
 mod transactions_ahead;

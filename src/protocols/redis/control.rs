@@ -26,6 +26,7 @@ use crate::config::Listener;
 use crate::decide::rules::redis::{Table, Touched};
 use crate::gate::upstream::{Amiss, Conn, NoConn, Pool, Route, Slots, Use};
 use crate::marks::keeper::Flight;
+use crate::observe::paced;
 use crate::wire::resp::{Value, write_command};
 
 /// The control connection of one core to one server.
@@ -288,8 +289,7 @@ impl Control {
             let mut held = self.line.connection.lock().await;
             if let Some(mut connection) = held.take()
                 && self.fits(&mut connection).await
-                && let Ok(Ok(answers)) =
-                    timeout(SILENCE_MAX, exchange_all(&mut connection.conn, questions)).await
+                && let Some(Ok(answers)) = unless_silent(exchange_all(&mut connection.conn, questions)).await
             {
                 *held = Some(connection);
                 return Ok(answers);
@@ -338,7 +338,7 @@ impl Control {
 
     /// Whether an older connection leads to the server that has to answer.
     async fn fits(&self, connection: &mut OpenConnection) -> bool {
-        matches!(timeout(SILENCE_MAX, self.check_run(connection)).await, Ok(Ok(())))
+        matches!(unless_silent(self.check_run(connection)).await, Some(Ok(())))
     }
 
     /// It only asks if a session's run is known. So a proxy that closes a connection for `INFO` is never asked.
@@ -378,9 +378,21 @@ pub async fn log_in(conn: &mut Conn, user: &User) -> Result<(), ControlError> {
 /// Whether the server behind an older connection answers on it.
 async fn is_alive(connection: &mut OpenConnection) -> bool {
     let sent_at = Instant::now();
-    let answer = timeout(SILENCE_MAX, exchange(&mut connection.conn, &[b"PING"])).await;
-    connection.pinged_at = matches!(answer, Ok(Ok(_))).then_some(sent_at);
+    let answer = unless_silent(exchange(&mut connection.conn, &[b"PING"])).await;
+    connection.pinged_at = matches!(answer, Some(Ok(_))).then_some(sent_at);
     connection.pinged_at.is_some()
+}
+
+/// Waits for an answer on an older connection. After `None` the caller has to drop that connection.
+async fn unless_silent<T>(answer: impl Future<Output = T>) -> Option<T> {
+    let answer = timeout(SILENCE_MAX, answer).await.ok();
+    if answer.is_none() {
+        paced!(
+            info,
+            "the backend has been silent on the gate's own connection for 5s; the gate opens a new one"
+        );
+    }
+    answer
 }
 
 /// Asks all questions in one round trip.

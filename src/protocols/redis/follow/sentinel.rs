@@ -8,6 +8,7 @@ use tokio::time::{sleep, timeout};
 
 use super::choice::View;
 use super::server::refusal;
+use crate::base::pause::Pause;
 use crate::clients::redis::Connection;
 use crate::clients::redis::replies::{Instance, primary_address};
 use crate::config::{Upstream, Url};
@@ -76,7 +77,7 @@ impl Sentinel {
         loop {
             // A subscription is silent, so the gate would not notice that its connection is dead.
             if timeout(SUBSCRIPTION_MAX, self.subscribe(wake)).await.is_ok() {
-                sleep(SUBSCRIPTION_PAUSE).await;
+                sleep(Pause::jittered(SUBSCRIPTION_PAUSE)).await;
             }
         }
     }

@@ -24,6 +24,7 @@ use super::room::{make_room, need_place};
 use super::used::Used;
 use super::{End, RULES_CHANGED};
 use crate::base::Reason;
+use crate::base::pause::Pause;
 use crate::decide::rules::redis::{NEEDS_FENCE, Notes};
 use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
 use crate::decide::rules::{Renaming, Rules, Scope};
@@ -105,6 +106,7 @@ impl Judge {
         {
             return Ok(Decision::Again);
         }
+        relay.last.retries = None;
         if !matches!(compared, Err(NotSent::AwaitsAuth | NotSent::End(_))) {
             self.note_observed(relay, name);
         }
@@ -287,7 +289,13 @@ async fn pop_waits_on(relay: &mut Relay<'_>, not_sent: &NotSent) -> Result<bool,
     if !is_temporary || relay.last.pop.is_none() || relay.is_ending || relay.server.is_spare() {
         return Ok(false);
     }
-    let slept = relay.drive(WakeOn::Hangup, tokio::time::sleep(RETRY_AFTER));
+    let retries = relay
+        .last
+        .retries
+        .get_or_insert_with(|| Box::new(Pause::new(RETRY_MIN, RETRY_MAX)));
+    let time_left = relay.last.pop.as_ref().and_then(Pop::time_left);
+    let pause = retries.next().min(time_left.unwrap_or(Duration::MAX));
+    let slept = relay.drive(WakeOn::Hangup, tokio::time::sleep(pause));
     Ok(slept.await?.is_some())
 }
 
@@ -301,4 +309,5 @@ fn objected(objection: Objection, claims: &Claims, command: &str) -> ErrorReply 
 }
 
 /// Some refusals come without a wait.
-const RETRY_AFTER: Duration = Duration::from_millis(50);
+const RETRY_MIN: Duration = Duration::from_millis(50);
+const RETRY_MAX: Duration = Duration::from_millis(800);

@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use super::pending::{PendingReply, ReplyKind};
+use crate::base::pause::Pause;
 use crate::protocols::redis::command::lower;
 use crate::wire::resp::{Frame, write_command};
 
@@ -21,6 +22,8 @@ pub(super) struct LastCommand {
     pub blocks_in_module: bool,
     /// A copy, if it blocks and writes without a token.
     pub pop: Option<Pop>,
+    /// The pauses between the tries of a pop that is refused for the moment.
+    pub retries: Option<Box<Pause>>,
 }
 
 impl LastCommand {

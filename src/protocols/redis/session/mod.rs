@@ -139,7 +139,7 @@ impl<'a> Session<'a> {
                 }
             }
             let took_commands = !waits && take_commands(relay, judge).await?;
-            if relay.pending.is_unblocking() {
+            if relay.pending.unblocking_since().is_some() {
                 relay.unblock().await?;
             } else if relay.server.is_paused {
                 Box::pin(admit_again(relay)).await?;

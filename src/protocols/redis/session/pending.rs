@@ -378,10 +378,12 @@ impl<'a> PendingReplies<'a> {
         first.is_some_and(|first| matches!(first.kind, ReplyKind::Blocking { unblocking: None }))
     }
 
-    /// Whether the first command has to be ended.
-    pub fn is_unblocking(&self) -> bool {
-        let first = self.row.front().map(|first| &first.kind);
-        matches!(first, Some(ReplyKind::Blocking { unblocking: Some(_) }))
+    /// Since when the first command has to be ended, if it has to.
+    pub fn unblocking_since(&self) -> Option<Instant> {
+        match self.row.front()?.kind {
+            ReplyKind::Blocking { unblocking } => unblocking,
+            _ => None,
+        }
     }
 
     /// From now on the command that blocks has to be ended, if there is one.

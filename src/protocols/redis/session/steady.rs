@@ -66,12 +66,13 @@ pub(super) async fn serve(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<()
         if is_resting && judge.used.must_be_evicted(relay, cx) {
             return Poll::Ready(Err(End::Order));
         }
-        let (deadline, end) = match is_resting {
-            true => (idle_until, End::Order),
-            false => (relay.reply_deadline(), End::Lost(Reason::UpstreamTimeout)),
-        };
-        if deadline.is_some_and(|deadline| relay.alarm.poll(cx, deadline).is_ready()) {
-            return Poll::Ready(Err(end));
+        if is_resting && idle_until.is_some_and(|until| relay.poll_idle(cx, until).is_ready()) {
+            return Poll::Ready(Err(End::Order));
+        }
+        if let Some(deadline) = relay.reply_deadline()
+            && relay.alarm.poll(cx, deadline).is_ready()
+        {
+            return Poll::Ready(Err(End::Lost(Reason::UpstreamTimeout)));
         }
         if is_resting {
             relay.env.idle.rest();

@@ -77,11 +77,11 @@ fn only_a_blocking_command_that_has_gone_is_ended_and_then_its_error_is_the_gate
     let kind = ReplyKind::Blocking { unblocking: None };
     row.push(kind, Flight::unfenced(), 0..10);
     row.unblock();
-    assert!(!row.is_unblocking(), "the server does not have it");
+    assert!(row.unblocking_since().is_none(), "the server does not have it");
     row.note_sent(10, Instant::now());
     assert!(row.is_blocked() && row.ends_with_barrier());
     row.unblock();
-    assert!(row.is_unblocking() && !row.is_blocked());
+    assert!(row.unblocking_since().is_some() && !row.is_blocked());
     assert!(!row.first().unwrap().is_for_client(true));
     assert!(
         row.first().unwrap().is_for_client(false),

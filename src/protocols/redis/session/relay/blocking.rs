@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::Relay;
 use crate::base::Reason;
+use crate::base::pause::Pause;
 use crate::observe::paced;
 use crate::protocols::redis::error_reply::ErrorReply;
 use crate::protocols::redis::proof::parts::ask_modules;
@@ -11,8 +12,9 @@ use crate::protocols::redis::session::last::Pop;
 use crate::protocols::redis::session::pending::PendingReply;
 use crate::protocols::redis::session::{End, RULES_CHANGED};
 
-/// `CLIENT UNBLOCK` does nothing if it comes before the command blocks, so it is repeated after this time.
-const UNBLOCK_AGAIN: Duration = Duration::from_millis(20);
+/// `CLIENT UNBLOCK` does nothing if it comes before the command blocks, so it is repeated.
+const UNBLOCK_AGAIN_MIN: Duration = Duration::from_millis(20);
+const UNBLOCK_AGAIN_MAX: Duration = Duration::from_millis(500);
 
 impl<'a> Relay<'a> {
     /// Has the server end the command that blocks.
@@ -40,8 +42,9 @@ impl<'a> Relay<'a> {
             }
             Err(_elapsed) => return Err(End::Lost(Reason::UpstreamTimeout)),
         }
-        if self.pending.is_unblocking() {
-            self.meanwhile(tokio::time::sleep(UNBLOCK_AGAIN)).await?;
+        if let Some(since) = self.pending.unblocking_since() {
+            let pause = Pause::jittered((since.elapsed() / 2).clamp(UNBLOCK_AGAIN_MIN, UNBLOCK_AGAIN_MAX));
+            self.meanwhile(tokio::time::sleep(pause)).await?;
         }
         Ok(())
     }

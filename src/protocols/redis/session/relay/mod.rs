@@ -21,7 +21,7 @@ use crate::base::Reason;
 use crate::gate::upstream::Sent;
 use crate::gate::{OUTDATED, OpenSession};
 use crate::marks::keeper::{Flight, Recorded};
-use crate::net::Alarm;
+use crate::net::{Alarm, SlowReader};
 use crate::observe::paced;
 use crate::protocols::redis::Settings;
 use crate::protocols::redis::control::Control;
@@ -42,6 +42,7 @@ pub(super) struct Relay<'a> {
     pub server: Server,
     pub last: LastCommand,
     pub alarm: Alarm,
+    reader: SlowReader,
     /// No more commands are taken. The connection ends once the client has got all its replies.
     pub is_ending: bool,
 }
@@ -58,6 +59,7 @@ impl<'a> Relay<'a> {
             server,
             last: LastCommand::default(),
             alarm: Alarm::default(),
+            reader: SlowReader::default(),
             is_ending: false,
         }
     }
@@ -86,6 +88,7 @@ impl<'a> Relay<'a> {
                 paced!(
                     info,
                     listener = self.env.listener(),
+                    client = %self.env.peer.ip,
                     reason = reason.as_str(),
                     "a connection is reset, and its unfinished commands get no reply"
                 );
@@ -246,12 +249,16 @@ impl<'a> Relay<'a> {
     #[cold]
     fn end_outdated(&mut self) -> Result<(), End> {
         if !std::mem::replace(&mut self.is_ending, true) {
-            paced!(info, listener = self.env.listener(), client = %self.env.peer.ip, why = OUTDATED, "a connection is closed");
+            self.log_close(OUTDATED);
         }
         match self.pending.is_empty() || self.pending.has_committed_write() {
             true => Ok(()),
             false => Err(End::Lost(Reason::Draining)),
         }
+    }
+
+    pub fn log_close(&self, why: &str) {
+        paced!(info, listener = self.env.listener(), client = %self.env.peer.ip, why, "a connection is closed");
     }
 
     /// Gives a spare connection back: by taking a place that is free, or by ending the session.
@@ -266,6 +273,7 @@ impl<'a> Relay<'a> {
         let is_over = spare.until <= Instant::now();
         match self.is_resting() {
             true if is_over || spare.is_refused && self.profile.transaction.is_none() => {
+                self.log_close("it has found no place among max_connections");
                 self.is_ending = true;
                 Err(End::Order)
             }

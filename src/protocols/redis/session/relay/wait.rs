@@ -2,11 +2,12 @@
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
 use super::Relay;
 use crate::base::Reason;
+use crate::observe::CutReason;
 use crate::protocols::redis::session::End;
 use crate::protocols::redis::session::pending::ReplyKind;
 
@@ -45,12 +46,14 @@ impl Relay<'_> {
         let may_be_overruled = self.open.is_loose() || is_blocked && self.last.writes_by_lock;
         let latest = may_be_overruled.then(|| self.env.current_gate.get());
         if latest.is_some() && self.is_overruled() && (is_blocked || !self.client.takes_replies()) {
-            self.give_way();
+            if self.give_way() {
+                self.log_close("it reads no replies, and a reload waits for its write");
+            }
             return Ok(());
         }
         let mut closed = pin!(gate.phase.closed());
         let mut reloaded = pin!(latest.as_ref().map(|latest| latest.replacing()));
-        let closes =
+        let mut closes =
             |cx: &mut Context<'_>| match reloaded.as_mut().as_pin_mut().map(|reloaded| reloaded.poll(cx)) {
                 Some(Poll::Ready(())) => Poll::Ready(()),
                 _ if is_blocked => closed.as_mut().poll(cx),
@@ -63,7 +66,13 @@ impl Relay<'_> {
             true => WakeOn::Nothing,
             false => WakeOn::Input,
         };
-        let woken = self.pause(wake_on, idle_until, closes).await;
+        let woken = loop {
+            let until = idle_until.map(|until| self.reader.deadline(until));
+            match self.pause(wake_on, until, &mut closes).await {
+                Ok(Woken::Late) if !self.has_been_idle() => {}
+                woken => break woken,
+            }
+        };
         if is_resting && !self.env.idle.wake() {
             // The task is about to be ended, and no command has begun.
             return Err(End::Order);
@@ -81,6 +90,28 @@ impl Relay<'_> {
                 Ok(())
             }
         }
+    }
+
+    /// Ready when a resting client has been idle for too long. `until` is its deadline if it reads no earlier replies.
+    pub fn poll_idle(&mut self, cx: &mut Context<'_>, until: Instant) -> Poll<()> {
+        loop {
+            ready!(self.alarm.poll(cx, self.reader.deadline(until)));
+            if self.has_been_idle() {
+                return Poll::Ready(());
+            }
+        }
+    }
+
+    /// `idle_timeout` is over. A client that still reads replies from the kernel's buffers gets more time.
+    #[cold]
+    fn has_been_idle(&mut self) -> bool {
+        let timeout = self.env.gate.settings.keys.limits.idle_timeout;
+        let info = self.client.stream.tcp_info();
+        let is_idle = timeout.is_none_or(|timeout| !self.reader.client_reads(info, timeout));
+        if is_idle {
+            CutReason::Idle.log(self.env.listener(), self.env.peer.ip);
+        }
+        is_idle
     }
 
     /// Whether no command and no reply is under way, so that the connection can be closed at once.
@@ -171,20 +202,21 @@ impl Relay<'_> {
         };
         if has_left {
             self.client.is_gone = true;
-        } else if is_shut && !self.cut_if_stale() {
-            // A raise waits for one of this client's commands.
-            self.give_way();
+        } else if is_shut && !self.cut_if_stale() && self.give_way() {
+            CutReason::DelaysHolder.log(self.env.listener(), self.env.peer.ip);
         }
         woken
     }
 
     /// Unblocks the client's command or disconnects the client, so that it doesn't delay a raise or a reload.
-    fn give_way(&mut self) {
-        match self.pending.is_blocked() {
-            true => self.pending.unblock(),
-            // The client doesn't read its replies.
-            false => self.client.is_gone = true,
+    /// Returns whether it has disconnected the client.
+    fn give_way(&mut self) -> bool {
+        if self.pending.is_blocked() {
+            self.pending.unblock();
+            return false;
         }
+        // The client doesn't read its replies.
+        !std::mem::replace(&mut self.client.is_gone, true)
     }
 
     /// Until when the server has to send or to take something.
