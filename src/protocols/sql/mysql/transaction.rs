@@ -96,7 +96,7 @@ impl Transactional for Mysql {
         };
         if is_start {
             let works = matches!(goes, Move::Fenced { works: true });
-            if works && self.variables.has_leftovers(transaction.presented()) {
+            if works && self.variables.has_leftovers(transaction.presented(), &read) {
                 return Ok(Move::After(Task::Clear));
             }
             self.commands.note_sent(piece, &read);

@@ -48,9 +48,11 @@ impl ServerVariables {
         }
     }
 
-    /// Whether the server may have a value that the present transaction has not presented.
-    pub fn has_leftovers(&self, presented: &[(Vec<u8>, Vec<u8>)]) -> bool {
-        self.0.iter().any(|variable| !variable.is_among(presented))
+    /// Whether the work of this command could see a value that the present transaction has not presented.
+    pub fn has_leftovers(&self, presented: &[(Vec<u8>, Vec<u8>)], command: &Message) -> bool {
+        let is_left =
+            |variable: &Variable| !variable.is_among(presented) && !variable.is_replaced_by(command);
+        self.0.iter().any(is_left)
     }
 
     /// Forgets those values, and returns the statement that clears them.
@@ -84,6 +86,17 @@ impl ServerVariables {
 }
 
 impl Variable {
+    /// Whether the command sets it before it does anything else. If that fails, the server skips the rest.
+    fn is_replaced_by(&self, command: &Message) -> bool {
+        let Message::Runs(steps) = command else {
+            return false;
+        };
+        let is_own = |name: &[u8]| self.name.eq_ignore_ascii_case(name);
+        let is_opening = |step: &&Step| matches!(step, Step::ImplicitCommit | Step::Begin | Step::Sets(_));
+        let mut opening = steps.iter().take_while(is_opening);
+        opening.any(|step| matches!(step, Step::Sets(set) if set.name.text().is_some_and(is_own)))
+    }
+
     fn is_among(&self, presented: &[(Vec<u8>, Vec<u8>)]) -> bool {
         let mut all = presented.iter();
         all.any(|(name, value)| self.name.eq_ignore_ascii_case(name) && self.value.as_ref() == Some(value))
