@@ -41,6 +41,7 @@ use self::record::Head;
 use self::slack::Slack;
 use self::store::{Store, Unfinished};
 use self::writer::{Job, Shared, Writer};
+use super::gathering::Gathering;
 use super::{
     AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, Mark, NamedMarks, Presence,
     StoreError, ms_up,
@@ -147,9 +148,7 @@ impl Ledger for FileLedger {
     }
 
     fn together(&self, submit: &mut dyn FnMut()) {
-        // It fails only if the thread already waits for others. This caller never waits.
-        let _gathering = self.shared.gathering.try_read();
-        submit();
+        self.shared.gathering.during(submit);
     }
 
     fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
@@ -255,7 +254,7 @@ fn begin(
         shared: Arc::new(Shared {
             store: RwLock::new(Ok(store)),
             marked: AtomicBool::new(true),
-            gathering: RwLock::new(()),
+            gathering: Gathering::default(),
             failing: AtomicBool::new(false),
             inbox: Inbox::default(),
         }),

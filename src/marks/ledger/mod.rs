@@ -14,6 +14,7 @@ pub mod etcd;
 pub mod file;
 mod floor;
 mod footprint;
+mod gathering;
 pub mod memory;
 mod memos;
 pub mod vacant;

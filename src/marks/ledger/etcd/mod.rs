@@ -407,6 +407,10 @@ impl Ledger for EtcdLedger {
         })
     }
 
+    fn together(&self, submit: &mut dyn FnMut()) {
+        self.tenure.gathering.during(submit);
+    }
+
     fn audit_trail(&self, limit: usize) -> Result<Vec<AuditEntry>, StoreError> {
         self.ask(|reply| Job::AuditTrail(limit, reply))
     }

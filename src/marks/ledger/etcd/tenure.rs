@@ -24,6 +24,7 @@ use super::settings::DEADLINE;
 use crate::base::clock::boot_now;
 use crate::base::{Clock, Moment};
 use crate::decide::owner::{Overlap, Revision, Turn, Validity};
+use crate::marks::ledger::gathering::Gathering;
 
 /// What the agent's thread shares with the threads of the gates.
 #[derive(Debug)]
@@ -49,6 +50,7 @@ pub(super) struct Tenure {
     pub(super) is_long_lapsed: AtomicBool,
     /// Whether the keys of sessions outlast a clean stop.
     pub(super) keeps_sessions: Arc<AtomicBool>,
+    pub(super) gathering: Gathering,
 }
 
 /// A lease as etcd has granted it.
@@ -79,7 +81,13 @@ impl Tenure {
             over: Mutex::new(None),
             is_long_lapsed: AtomicBool::new(false),
             keeps_sessions: Arc::default(),
+            gathering: Gathering::default(),
         }
+    }
+
+    /// Waits for the rest of the changes that belong together. This blocks the renewal too, so it is short.
+    pub(super) fn gather(&self) {
+        self.gathering.wait(Duration::from_millis(10));
     }
 
     /// Whether a fenced byte may be sent now.

@@ -24,6 +24,7 @@ use super::journal_state::JournalState;
 use super::record::Head;
 use super::slack::Slack;
 use super::store::{Store, Unfinished};
+use crate::marks::ledger::gathering::Gathering;
 use crate::marks::ledger::{Change, Done, FloorChange, Found, StoreError, tell};
 
 /// What the ledger's thread shares with the threads that use the ledger.
@@ -35,8 +36,7 @@ pub(super) struct Shared {
     pub(super) marked: AtomicBool,
     /// Whether the latest commit has failed. The log says it once.
     pub(super) failing: AtomicBool,
-    /// Shared by those who are submitting changes for one commit.
-    pub(super) gathering: RwLock<()>,
+    pub(super) gathering: Gathering,
     pub(super) inbox: Inbox,
 }
 
@@ -140,7 +140,7 @@ impl Writer {
 
     /// Commits the batch together with all that has come since. Returns the first job that can't share the commit.
     fn gather(&mut self, mut batch: Vec<(Change, Done)>, jobs: &Receiver<Job>) -> Option<Job> {
-        drop(self.shared.gathering.try_write_for(GATHERING_MAX));
+        self.shared.gathering.wait(GATHERING_MAX);
         let mut next = None;
         while next.is_none() && batch.len() < BATCH_MAX {
             match jobs.try_recv() {

@@ -116,6 +116,7 @@ impl TransactionWriter {
     }
 
     async fn take_queued(&mut self) {
+        self.member.tenure.gather();
         for _ in 0..self.orders.len() {
             if let Ok(order) = self.orders.try_recv() {
                 self.take(order).await;

@@ -111,6 +111,7 @@ impl Writer {
             };
             match job {
                 Some(Job::Change(first)) => {
+                    self.tenure.gather();
                     let mut changes = VecDeque::from([first]);
                     while next.is_none()
                         && let Ok(job) = jobs.try_recv()
