@@ -14,6 +14,7 @@ mod journal;
 mod journal_state;
 mod offline;
 mod overlay;
+mod pace;
 mod record;
 mod recording;
 mod slack;
@@ -37,6 +38,7 @@ use self::folder::Folder;
 use self::inbox::{Cover, Inbox};
 use self::journal_state::{JournalState, Note};
 pub use self::offline::Offline;
+use self::pace::Pace;
 use self::record::Head;
 use self::slack::Slack;
 use self::store::{Store, Unfinished};
@@ -133,6 +135,7 @@ impl Ledger for FileLedger {
     fn submit(&self, change: Change, done: Done) {
         // Fails only if the thread has panicked. Then nothing is known of the change, and it gets no answer.
         let _ = self.jobs.send(Job::Change(change, done));
+        self.shared.pace.note_change();
     }
 
     fn floors(&self) -> Floors {
@@ -255,6 +258,7 @@ fn begin(
             store: RwLock::new(Ok(store)),
             marked: AtomicBool::new(true),
             gathering: Gathering::default(),
+            pace: Pace::default(),
             failing: AtomicBool::new(false),
             inbox: Inbox::default(),
         }),

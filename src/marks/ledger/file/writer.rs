@@ -21,6 +21,7 @@ use super::folder::Folder;
 use super::inbox::Inbox;
 use super::journal::Edit;
 use super::journal_state::JournalState;
+use super::pace::Pace;
 use super::record::Head;
 use super::slack::Slack;
 use super::store::{Store, Unfinished};
@@ -37,6 +38,7 @@ pub(super) struct Shared {
     /// Whether the latest commit has failed. The log says it once.
     pub(super) failing: AtomicBool,
     pub(super) gathering: Gathering,
+    pub(super) pace: Pace,
     pub(super) inbox: Inbox,
 }
 
@@ -140,6 +142,7 @@ impl Writer {
 
     /// Commits the batch together with all that has come since. Returns the first job that can't share the commit.
     fn gather(&mut self, mut batch: Vec<(Change, Done)>, jobs: &Receiver<Job>) -> Option<Job> {
+        self.shared.pace.wait();
         self.shared.gathering.wait(GATHERING_MAX);
         let mut next = None;
         while next.is_none() && batch.len() < BATCH_MAX {
@@ -179,7 +182,9 @@ impl Writer {
     }
 
     fn batch(&mut self, batch: Vec<(Change, Done)>) {
+        let started = Instant::now();
         let result = self.commit(self.marker, &batch, None);
+        self.shared.pace.note_commit(batch.len(), started.elapsed());
         self.answer(batch.into_iter().map(|(_, done)| done), &result);
     }
 
