@@ -156,6 +156,33 @@ fn gates_that_lose_etcd_together_and_get_it_back_apart_retire_nobody() {
 }
 
 #[test]
+fn a_gate_that_was_retired_while_it_was_without_etcd_takes_its_answers_while_it_may() {
+    let (etcd, stub) = (Etcd::one(), Stub::start());
+    let ways = [(); 2].map(|()| Forwarder::before(etcd.members[0].client_port));
+    let other = start(&stub, &etcd.endpoints(), "all", "");
+    let patient = start(&stub, &[ways[0].endpoint()], "all", "owner_ttl: 10m");
+    let brief = start(&stub, &[ways[1].endpoint()], "all", "owner_ttl: 14s");
+    let slow = put("/orders/1", 5)
+        .field("x-stub-hold", "slow")
+        .spawn(patient.port);
+    let endless = put("/others/1", 5)
+        .field("x-stub-hold", "endless")
+        .spawn(brief.port);
+    stub.wait(|state| state.arrived.len() == 2);
+    ways.iter().for_each(|way| way.set(Mode::Hold));
+    wait_for("the retirements", || {
+        (other.log().matches(RETIRED).count() == 2).then_some(())
+    });
+    ways.iter().for_each(|way| way.set(Mode::Pass));
+    patient.wait_for_log("the other gates have retired it");
+    insist(&patient, "/orders/1", 5);
+    stub.release("slow");
+    slow.join().unwrap().unwrap().is_ok();
+    insist(&other, "/orders/1", 6);
+    assert_eq!(endless.join().unwrap().unwrap().json()["applied"], "unknown");
+}
+
+#[test]
 fn a_gate_that_dies_while_all_are_without_etcd_is_retired_all_the_same() {
     let (etcd, stub) = (Etcd::one(), Stub::start());
     let way = Forwarder::before(etcd.members[0].client_port);

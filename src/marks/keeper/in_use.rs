@@ -29,6 +29,10 @@ impl InUse {
         ids.into_iter().take(LOST_RESOURCES_MAX).collect()
     }
 
+    pub(super) fn keys(&self) -> Vec<Key> {
+        self.0.lock().keys().copied().collect()
+    }
+
     pub(super) fn len(&self) -> usize {
         self.0.lock().len()
     }
@@ -37,8 +41,7 @@ impl InUse {
 impl Keeper {
     /// Leaves the resources that were not used since the last call.
     pub(super) fn leave_unused(&self) {
-        let keys: Vec<Key> = self.in_use.0.lock().keys().copied().collect();
-        for key in keys {
+        for key in self.in_use.keys() {
             self.leave_if_unused(key);
         }
         let mut in_use = self.in_use.0.lock();

@@ -29,6 +29,7 @@ mod quick;
 mod raises;
 mod reading;
 mod recent;
+mod retirement;
 mod session_watch;
 mod sessions;
 mod sweeper;
@@ -183,13 +184,6 @@ impl Keeper {
     /// instance is sure again later. The writes past their commit point are then in doubt.
     pub fn lapse(&self) {
         self.ownership.wake_all();
-    }
-
-    /// The tenure is over. The keeper does nothing more, and the timer stops too.
-    fn retire(&self) {
-        self.lapse();
-        self.timer.stop();
-        self.sweeper.stop();
     }
 
     /// The clock that all moments of this keeper are on.

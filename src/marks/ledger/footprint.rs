@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use super::{Audit, Done, Floors, StoreError};
-use crate::base::Token;
+use crate::base::{Moment, Token};
 use crate::decide::crew::{Level, Own, Purpose, Standing, Want};
 use crate::decide::proof::{Case, CaseRegistry, Finding, Leftovers, NameId, Reach, Session, Settled};
 use crate::decide::rules::Forgetting;
@@ -125,6 +125,10 @@ pub(crate) trait Crew: Send + Sync {
 
     /// A case has a new finding.
     fn reconsider(&self);
+
+    /// Once the membership is over: by when its connections must be reset, on the clock of
+    /// [`crate::base::clock::boot_now`].
+    fn connections_end(&self) -> Moment;
 
     /// Which other gates a change of this resource waits for, in words for people.
     fn waits_for(&self, name: &str) -> Option<String>;

@@ -43,6 +43,8 @@ pub(super) struct Tenure {
     /// Until when this instance is sure to be the owner, on the clock of [`boot_now`]; zero if it is not
     /// sure. The renewal's store pairs with the load before each fenced byte.
     valid_until: AtomicU64,
+    /// See [`Tenure::note_retired`].
+    connections_end: AtomicU64,
     /// Why the tenure is over, if it is.
     over: Mutex<Option<String>>,
     /// Whether the validity ended so long ago that this instance counts as a standby. Only the agent's thread
@@ -78,6 +80,7 @@ impl Tenure {
             clock,
             revision,
             valid_until: AtomicU64::new(until.0),
+            connections_end: AtomicU64::new(0),
             over: Mutex::new(None),
             is_long_lapsed: AtomicBool::new(false),
             keeps_sessions: Arc::default(),
@@ -106,6 +109,18 @@ impl Tenure {
     /// Why the tenure is over, if it is.
     pub(super) fn over(&self) -> Option<String> {
         self.over.lock().clone()
+    }
+
+    /// Another gate has retired this one, and waits for the end of its validity. Its connections may last until then.
+    /// This comes before [`Tenure::end`].
+    pub(super) fn note_retired(&self) {
+        let until = self.valid_until.load(Ordering::Acquire);
+        self.connections_end.store(until, Ordering::Release);
+    }
+
+    /// By when the connections of a tenure that is over must be reset.
+    pub(super) fn connections_end(&self) -> Moment {
+        Moment(self.connections_end.load(Ordering::Acquire))
     }
 
     /// Ends the tenure for ever. If it is over already, the first reason stays.

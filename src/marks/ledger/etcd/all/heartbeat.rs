@@ -123,6 +123,7 @@ impl<'m> Heartbeat<'m> {
         self.route.keep();
         cluster.answered(self.route.at());
         if turn.kvs().is_empty() {
+            member.tenure.note_retired();
             return Err(Missed::Over(RETIRED.to_owned()));
         }
         // The floors may have been read before a reset that is listed, and which the watch therefore skips.

@@ -9,10 +9,12 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender};
 
+use crate::base::Moment;
 use crate::decide::crew::{GateId, Level, Own, Purpose, Want};
 use crate::decide::proof::{NameId, Reach, Session};
 use crate::decide::rules::Forgetting;
 use crate::marks::ledger::etcd::jobs::Caller;
+use crate::marks::ledger::etcd::tenure::Tenure;
 use crate::marks::ledger::{Audit, Crew, Done, KeeperHandle, Lift, OnReply, Sessions, StoreError};
 
 /// One gate of the crew, for people.
@@ -138,6 +140,7 @@ pub(super) type Notes = Arc<Mutex<BTreeMap<u64, bool>>>;
 /// The way from a keeper to its membership.
 pub(in crate::marks::ledger::etcd) struct Link {
     crew_state: Arc<CrewState>,
+    tenure: Arc<Tenure>,
     orders: UnboundedSender<Order>,
     /// Whether the keeper may have got a resource.
     has_joined: AtomicBool,
@@ -145,10 +148,15 @@ pub(in crate::marks::ledger::etcd) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(crew_state: &Arc<CrewState>, orders: UnboundedSender<Order>) -> Link {
+    pub(super) fn new(
+        crew_state: &Arc<CrewState>,
+        tenure: &Arc<Tenure>,
+        orders: UnboundedSender<Order>,
+    ) -> Link {
         crew_state.declared.lock().1 = Some(orders.downgrade());
         Link {
             crew_state: Arc::clone(crew_state),
+            tenure: Arc::clone(tenure),
             orders,
             has_joined: AtomicBool::new(false),
             settled: Notes::default(),
@@ -197,6 +205,10 @@ impl Crew for Link {
 
     fn reconsider(&self) {
         self.send(Order::Reconsider);
+    }
+
+    fn connections_end(&self) -> Moment {
+        self.tenure.connections_end()
     }
 
     fn waits_for(&self, name: &str) -> Option<String> {

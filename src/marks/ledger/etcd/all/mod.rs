@@ -64,7 +64,7 @@ impl Service {
     ) -> (Service, Link) {
         let member = Rc::new(Membership::new(cluster, crew_state, entered.id, &entered.tenure));
         let (orders, queue) = unbounded_channel();
-        let link = Link::new(crew_state, orders);
+        let link = Link::new(crew_state, &entered.tenure, orders);
         let writer = TransactionWriter::new(Rc::clone(&member), &entered, queue, on_commit);
         (
             Service {

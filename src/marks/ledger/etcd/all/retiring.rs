@@ -2,8 +2,8 @@
 //! its keys.
 //!
 //! Retiring a gate that still runs is safe. Its transactions fail from then on, and its wait begins only when this
-//! gate has seen the retirement, so it outlasts that gate's last renewal. But that gate then loses the answers that it waits
-//! for, so [`super::contact`] says how long it may be silent.
+//! gate has seen the retirement, so it outlasts that gate's last renewal. But that gate then loses its sessions,
+//! so [`super::contact`] says how long it may be silent.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};

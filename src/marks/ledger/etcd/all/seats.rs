@@ -13,6 +13,7 @@ use super::membership::Membership;
 use super::pace::ENOUGH;
 use super::values::State;
 use crate::base::TokenFormat;
+use crate::base::pause::Pause;
 use crate::decide::crew::{Act, Around, GateId, Level, Own, Plan, Purpose, Seat, View, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Wait};
@@ -310,7 +311,7 @@ impl Seats {
         };
         place.seat.fail();
         if place.seat.is_here() {
-            self.schedule(id, PAUSE_MAX);
+            self.schedule(id, Pause::jittered(PAUSE_MAX));
         } else {
             self.leaves.add(id);
         }

@@ -23,16 +23,11 @@ pub(super) async fn run(member: &Membership) -> WriterExit {
     loop {
         open_cases(member);
         let ids: Vec<LostId> = member.lost_cases.borrow().keys().copied().collect();
-        let mut has_failed = false;
+        let mut outcome = Ok(());
         for id in ids {
-            has_failed |= update(member, id).await.is_err();
+            outcome = outcome.and(update(member, id).await);
         }
-        if has_failed {
-            sleep(pause.next()).await;
-        } else {
-            pause.reset();
-            sleep(TICK).await;
-        }
+        sleep(pause.after(&outcome)).await;
     }
 }
 

@@ -270,7 +270,10 @@ impl TransactionWriter {
                 self.seats.leaves.plan_look(Some(Duration::ZERO));
                 return self.landed(batch, answers, started);
             }
-            Err(Missed::Retired) => return Err(over(RETIRED)),
+            Err(Missed::Retired) => {
+                self.member.tenure.note_retired();
+                return Err(over(RETIRED));
+            }
             Err(Missed::Overtaken) => self.put_back(batch),
             Err(Missed::Failure(Failure::Busy)) => {
                 self.put_back(batch);
