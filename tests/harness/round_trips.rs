@@ -22,6 +22,7 @@ const HOLDS_MS: [u64; 10] = [20, 20, 40, 40, 80, 160, 320, 320, 640, 640];
 /// A relay in front of a server.
 pub struct RoundTrips {
     pub port: u16,
+    hold_max_ms: u64,
     shared: Arc<Shared>,
 }
 
@@ -42,14 +43,20 @@ impl RoundTrips {
                 let _server_has_stopped = relay(caller, server, Arc::clone(&of_thread));
             }
         });
-        RoundTrips { port, shared }
+        RoundTrips {
+            port,
+            hold_max_ms: u64::MAX,
+            shared,
+        }
     }
 
     /// Starts a gate for the server at `port`, whose marks are in `etcd` behind a relay.
     pub fn to_etcd(etcd: &Etcd, active: &str, setup: Setup, port: u16) -> (RoundTrips, Gate) {
         let endpoint = etcd.endpoint(0);
         let (start, etcd_port) = endpoint.rsplit_once(':').unwrap();
-        let trips = RoundTrips::to(etcd_port.parse().unwrap());
+        let mut trips = RoundTrips::to(etcd_port.parse().unwrap());
+        // With `active: one`, a write waits at most 250 ms for its session's record.
+        trips.hold_max_ms = 150;
         let endpoints = [format!("{start}:{}", trips.port)];
         let store =
             format!("{{ kind: etcd, endpoints: {endpoints:?}, prefix: /{active}/, active: {active} }}");
@@ -66,7 +73,7 @@ impl RoundTrips {
         let mut counts = Vec::new();
         let Shared { answered, hold_ms } = &*self.shared;
         for hold in HOLDS_MS {
-            hold_ms.store(hold, SeqCst);
+            hold_ms.store(hold.min(self.hold_max_ms), SeqCst);
             let before = answered.load(SeqCst);
             work();
             if *counts.push_mut(answered.load(SeqCst) - before) <= expected {
