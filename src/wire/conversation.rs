@@ -25,6 +25,16 @@ pub trait Conversation: Clone + Send + Sync {
     /// The session can't go on.
     fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed>;
 
+    /// Takes the answer to a statement that the gate has sent in front of the client's message, and returns its length.
+    /// Zero means that none is due, or that it isn't whole. [`Conversation::receive`] takes nothing before it.
+    ///
+    /// # Errors
+    /// The server has refused the statement.
+    #[doc(hidden)]
+    fn receive_own(&mut self, _bytes: &[u8]) -> Result<usize, Malformed> {
+        Ok(0)
+    }
+
     /// Whether the server's next bytes begin an error message.
     fn is_error(&self, bytes: &[u8]) -> bool;
 

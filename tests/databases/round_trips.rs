@@ -30,6 +30,14 @@ fn gate_adds_no_round_trip_on_an_open_connection(db: &Database) {
             insert(0)
         ));
     });
+    if db.pick(false, true) {
+        client.run("SET autocommit = 0");
+        trips.are(3, "three statements without autocommit", || {
+            for sql in [&db.present("a", token()), &insert(0), "COMMIT"] {
+                client.run(sql);
+            }
+        });
+    }
 
     let gate = db.setup("").start(trips.port);
     let client = &mut db.holder(&gate, token());

@@ -17,7 +17,7 @@ use super::Dialect;
 use super::cancelling::{CANCEL_MAX, cancel_until, lapsed, overdue};
 use super::holder::Holder;
 use super::last_answers::LastAnswers;
-use super::link::{End, Link, send_server};
+use super::link::{End, Link, drop_own_answer, send_server};
 use super::session::Session;
 use crate::base::{Idle, Reason};
 use crate::gate::admission::Refusal;
@@ -252,6 +252,9 @@ impl<C: Conversation> Drain<C> {
 
     /// Keeps the answers in the inbox for the client. False if the gate can't follow them any more.
     fn take_answers(&mut self, last: &mut LastAnswers<C>, progress: &Progress) -> bool {
+        if drop_own_answer(&mut self.server, &mut self.conversation).is_err() {
+            return false;
+        }
         loop {
             let bytes = self.server.inbox.filled();
             let is_first_piece = !self.conversation.is_receiving();

@@ -12,6 +12,7 @@ use crate::marks::keeper::Flight;
 use crate::net::{Alarm, Stream, linger};
 use crate::observe::CutReason;
 use crate::wire::Malformed;
+use crate::wire::conversation::Conversation;
 
 /// The connections of a session whose login has ended.
 #[derive(Debug)]
@@ -122,6 +123,19 @@ impl ClientLink {
             linger::close(self.stream, &mut Alarm::default()).await;
         }
     }
+}
+
+/// Takes the answer to a statement of the gate out of the server's inbox, if one is due and has come.
+#[inline]
+pub(super) fn drop_own_answer(
+    server: &mut Conn,
+    conversation: &mut impl Conversation,
+) -> Result<(), Malformed> {
+    let len = conversation.receive_own(server.inbox.filled())?;
+    if len > 0 {
+        server.inbox.consume(len);
+    }
+    Ok(())
 }
 
 /// The server's next `len` bytes. They stay in the inbox. If the caller gives up the wait, no byte is lost.

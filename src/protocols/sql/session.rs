@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use super::Dialect;
 use super::holder::{Holder, Record};
-use super::link::{End, Link};
+use super::link::{End, Link, drop_own_answer};
 use crate::base::buf::BUF_MAX;
 use crate::base::{Buf, Reason};
 use crate::gate::OUTDATED;
@@ -371,6 +371,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
             Err(error) => return Err(End::unreachable(error)),
         }
+        drop_own_answer(server, conversation)?;
         let bytes = server.inbox.filled();
         while let len @ 1.. = conversation.receive(&bytes[self.answer_len..])? {
             self.answer_len += len;

@@ -29,6 +29,8 @@ pub struct MysqlConversation {
     /// An error has come since these flags.
     has_failed: bool,
     is_interrupted: bool,
+    /// The next packet is the OK for a statement of the gate.
+    awaits_own: bool,
     /// The last `COM_STMT_PREPARE` has made a statement with this number, and so many parameters.
     prepared: Option<(u32, u16)>,
 }
@@ -99,6 +101,11 @@ impl MysqlConversation {
     /// Notes the OK packet that ends a login.
     pub(crate) fn note_login(&mut self, ok: &[u8]) {
         self.flags = self.status(ok).unwrap_or_default();
+    }
+
+    /// Notes that the gate sends a statement of its own in front of the client's next command. It must get a plain OK.
+    pub(crate) fn send_own(&mut self) {
+        self.awaits_own = true;
     }
 
     /// Whether a backslash in a string takes the next byte with it.
@@ -270,7 +277,7 @@ impl Conversation for MysqlConversation {
     #[inline]
     fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
         if self.receiving.left == 0 {
-            let Some((len, sequence, start)) = packet_start(bytes) else {
+            let Some((len, sequence, start)) = packet_start(bytes).filter(|_| !self.awaits_own) else {
                 return Ok(0);
             };
             if !self.receiving.continues {
@@ -283,13 +290,29 @@ impl Conversation for MysqlConversation {
         Ok(len)
     }
 
+    #[inline]
+    fn receive_own(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
+        if !self.awaits_own {
+            return Ok(0);
+        }
+        match packet_start(bytes).filter(|(len, ..)| HEADER + len <= bytes.len()) {
+            None => Ok(0),
+            Some((len, _, start @ [OK, ..])) => {
+                self.after_result(start)?;
+                self.awaits_own = false;
+                Ok(HEADER + len)
+            }
+            Some(_) => Err(Malformed("the server has refused to begin a transaction")),
+        }
+    }
+
     fn is_error(&self, bytes: &[u8]) -> bool {
         !self.is_receiving() && bytes.get(HEADER) == Some(&ERR)
     }
 
     fn activity(&self) -> Activity {
         match self.expected {
-            Expected::Command if !self.is_receiving() => Activity::Idle,
+            Expected::Command if !self.is_receiving() && !self.awaits_own => Activity::Idle,
             Expected::Binlog => Activity::Idle,
             Expected::File => Activity::Unfinished,
             _ => Activity::Working,

@@ -45,6 +45,8 @@ pub struct Mysql {
     statements: MysqlStatements,
     commands: MysqlCommands,
     variables: ServerVariables,
+    /// The gate has begun the transaction, and the server doesn't know yet.
+    owes_begin: bool,
 }
 
 section! {
@@ -234,6 +236,7 @@ impl Mysql {
             statements: MysqlStatements::new(&login),
             commands: MysqlCommands::new(&login),
             variables: ServerVariables::default(),
+            owes_begin: false,
             login,
             at_server,
         }

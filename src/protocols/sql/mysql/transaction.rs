@@ -34,7 +34,6 @@ pub(crate) enum Task {
         len: usize,
         repair: Option<Vec<u8>>,
     },
-    Begin,
     Ping,
     /// Clears the variables of earlier transactions.
     Clear,
@@ -74,7 +73,17 @@ impl Transactional for Mysql {
             put_before(&mut link.client.inbox, &longer);
             return Ok(Move::Early);
         }
-        let goes = match transaction.decide(holder, &read)? {
+        self.owes_begin &= transaction.is_open() && Self::is_implicit(conversation);
+        let mut handling = transaction.decide(holder, &read)?;
+        if matches!(handling, Handling::Outside(_))
+            && Self::is_implicit(conversation)
+            && begins_with_values(&read)
+        {
+            transaction.begin();
+            self.owes_begin = true;
+            handling = transaction.decide(holder, &read)?;
+        }
+        let goes = match handling {
             Handling::Harmless => Move::Harmless,
             Handling::Fenced { works } => Move::Fenced { works },
             Handling::Fails { failure, ends } => {
@@ -88,9 +97,6 @@ impl Transactional for Mysql {
                     repair,
                 }));
             }
-            Handling::Outside(_) if Self::is_implicit(conversation) && begins_with_values(&read) => {
-                return Ok(Move::After(Task::Begin));
-            }
             Handling::Outside(refusal) => holder.object(refusal).map(|()| Move::Fenced { works: true })?,
             Handling::Late => return Err(End::new(Reason::NotAllowed, TOO_LATE)),
         };
@@ -103,6 +109,13 @@ impl Transactional for Mysql {
             self.variables.note_sent(&read, transaction.known(holder).0);
         }
         Ok(goes)
+    }
+
+    fn preface(&mut self, conversation: &mut MysqlConversation) -> Option<Vec<u8>> {
+        std::mem::take(&mut self.owes_begin).then(|| {
+            conversation.send_own();
+            packet(0, &self.login.query(BEGIN))
+        })
     }
 
     fn outline(
@@ -131,7 +144,6 @@ impl Transactional for Mysql {
                 let statement = self.variables.clear_leftovers(transaction.presented());
                 run_or_fail(server, &self.login.query(&statement)).await?;
             }
-            Task::Begin => run_or_fail(server, &self.login.query(BEGIN)).await?,
             Task::Fail {
                 failure,
                 ends,

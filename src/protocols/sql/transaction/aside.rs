@@ -3,7 +3,7 @@
 
 use crate::base::{Buf, Reason};
 use crate::gate::upstream::Conn;
-use crate::protocols::sql::link::{End, send_server};
+use crate::protocols::sql::link::{End, drop_own_answer, send_server};
 use crate::wire::conversation::{Activity, Conversation, Upcoming};
 
 /// The server's side of a session while nothing is relayed. When it is dropped, the relay gets the answers.
@@ -91,6 +91,7 @@ impl<'a, C: Conversation> Aside<'a, C> {
     }
 
     fn take_piece(&mut self) -> Result<bool, End> {
+        drop_own_answer(self.server, self.conversation)?;
         let bytes = self.server.inbox.filled();
         let len = self.conversation.receive(bytes)?;
         self.answers.extend_from_slice(&bytes[..len]);

@@ -49,6 +49,12 @@ pub(crate) trait Transactional: Dialect {
         len: usize,
     ) -> Result<Move<Self::Task>, End>;
 
+    /// A statement of the gate that goes in front of the message that [`Transactional::next_move`] has just let go,
+    /// without a wait for its answer. Only a message that finds the outbox empty can have one.
+    fn preface(&mut self, _conversation: &mut Self::Conversation) -> Option<Vec<u8>> {
+        None
+    }
+
     /// For a refusal: the statement of the message that begins with `piece`, without its literals.
     fn outline(
         &mut self,
@@ -136,6 +142,7 @@ pub(crate) async fn relay<D: Transactional>(session: &mut Session<'_, D>) -> End
     let mut transactions = Transactions {
         transaction: Transaction::new(&session.holder),
         before_outbox: None,
+        preface_len: 0,
         skipped: 0,
         lapse: session.holder.lapse_waiter(),
     };
@@ -146,6 +153,8 @@ struct Transactions<C> {
     transaction: Transaction,
     /// The conversation before the messages in the outbox, while the server has got no byte of them.
     before_outbox: Option<C>,
+    /// So many bytes at the front of these messages are the gate's own.
+    preface_len: usize,
     /// So many of the client's next bytes are thrown away.
     skipped: usize,
     lapse: Option<LapseWaiter>,
@@ -309,6 +318,9 @@ impl<C: Conversation> Transactions<C> {
         }
         if session.outbox.is_empty() {
             self.before_outbox = Some(session.link.conversation.clone());
+            let preface = session.dialect.preface(&mut session.link.conversation);
+            self.preface_len = preface.as_ref().map_or(0, Vec::len);
+            session.outbox.end().extend(preface.into_iter().flatten());
         }
         session.queue(len);
         Ok(true)

@@ -120,7 +120,10 @@ impl<C: Conversation> Transactions<C> {
     fn take_back<D: Transactional<Conversation = C>>(&mut self, session: &mut Session<'_, D>) -> bool {
         if let Some(before) = self.before_outbox.take() {
             session.link.conversation = before;
-            put_before(&mut session.link.client.inbox, session.outbox.filled());
+            put_before(
+                &mut session.link.client.inbox,
+                &session.outbox.filled()[self.preface_len..],
+            );
             session.outbox.clear();
         }
         session.outbox.is_empty() && !session.link.conversation.is_sending()

@@ -106,6 +106,15 @@ impl Transaction {
         self.names.with_harmless(holder)
     }
 
+    /// The gate begins it for the client, with the message that presents its first value.
+    pub fn begin(&mut self) {
+        self.is_open = true;
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.is_open
+    }
+
     pub fn is_bound(&self) -> bool {
         matches!(self.phase, Phase::Bound { .. })
     }
