@@ -80,6 +80,32 @@ fn a_stream_whose_window_opens_in_large_steps_gets_everything_and_one_that_stops
 }
 
 #[test]
+fn a_stream_whose_last_bytes_have_waited_for_the_window_ends_without_a_cut() {
+    const LEN: usize = 300_000;
+    let backend = RawBackend::start(|_, mut reader, mut writer| {
+        read_head(&mut reader).unwrap();
+        write!(
+            writer,
+            "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {LEN}\r\n\r\n"
+        )
+        .unwrap();
+        let _may_be_cut = writer.write_all(&vec![0; LEN]);
+    });
+    let gate = setup().listener(LIMITS).start(backend.port);
+    let [client, other] = [(); 2].map(|()| Client::open(gate.port));
+    let (_, mut body, _send) = client.start(&ask("GET", "/a/whole")).head();
+    let mut left = LEN;
+    while left > 0 {
+        let len = wait(body.data()).unwrap().unwrap().len();
+        body.flow_control().release_capacity(len).unwrap();
+        left -= len;
+    }
+    let _stopped = other.start(&ask("GET", "/a/stopped")).head();
+    let cuts = cuts(&gate, "/a/stopped");
+    assert_eq!(cuts.len(), 1, "{cuts:?}");
+}
+
+#[test]
 fn a_store_that_reads_an_upload_steadily_may_take_longer_than_response_timeout() {
     let backend = RawBackend::start(|_, mut reader, mut writer| {
         small_buffer(&writer);

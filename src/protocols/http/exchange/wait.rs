@@ -54,7 +54,9 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     pub(super) async fn wait(&mut self) -> Result<(), Failure<'k>> {
         self.watch_flight();
         let (deadline, limit) = self.deadline();
-        match poll_fn(|cx| self.poll_wait(cx, deadline)).await {
+        // HTTP/2 can send the rest of an answer meanwhile, and that must end the wait too.
+        let has_to_push = !self.side.is_empty();
+        match poll_fn(|cx| self.poll_wait(cx, deadline, has_to_push)).await {
             Woken::Ready => Ok(()),
             Woken::FenceShut => self.fence_shut(),
             Woken::NotOwner => Err(self.not_owner()),
@@ -81,7 +83,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         }
     }
 
-    fn poll_wait(&mut self, cx: &mut Context<'_>, deadline: Instant) -> Poll<Woken> {
+    fn poll_wait(&mut self, cx: &mut Context<'_>, deadline: Instant, has_to_push: bool) -> Poll<Woken> {
         if let Some(watch) = &mut self.watch
             && watch.poll_shut(cx).is_ready()
         {
@@ -95,7 +97,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         }
         let mut ready = self.wants_request() && self.side.poll_pull(cx).is_ready();
         if !self.client_gone {
-            ready |= !self.side.is_empty() && self.side.poll_push(cx).is_ready();
+            ready |= has_to_push && self.side.poll_push(cx).is_ready();
             if !ready && self.side.poll_gone(cx).is_ready() {
                 return Poll::Ready(Woken::ClientGone);
             }
