@@ -7,7 +7,12 @@ mod forgetting;
 mod ownership;
 /// The source itself, because the model needs what is not public.
 #[path = "../../src/decide/crew/mod.rs"]
-#[allow(dead_code, unreachable_pub, reason = "the gate's shell uses more of it")]
+#[allow(
+    dead_code,
+    unused_imports,
+    unreachable_pub,
+    reason = "the gate's shell uses more of it"
+)]
 mod protocol;
 mod sightings;
 

@@ -30,7 +30,7 @@ pub struct MysqlConversation {
     has_failed: bool,
     is_interrupted: bool,
     /// The next packet is the OK for a statement of the gate.
-    awaits_own: bool,
+    is_own_due: bool,
     /// The last `COM_STMT_PREPARE` has made a statement with this number, and so many parameters.
     prepared: Option<(u32, u16)>,
 }
@@ -105,7 +105,7 @@ impl MysqlConversation {
 
     /// Notes that the gate sends a statement of its own in front of the client's next command. It must get a plain OK.
     pub(crate) fn send_own(&mut self) {
-        self.awaits_own = true;
+        self.is_own_due = true;
     }
 
     /// Whether a backslash in a string takes the next byte with it.
@@ -277,7 +277,7 @@ impl Conversation for MysqlConversation {
     #[inline]
     fn receive(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
         if self.receiving.left == 0 {
-            let Some((len, sequence, start)) = packet_start(bytes).filter(|_| !self.awaits_own) else {
+            let Some((len, sequence, start)) = packet_start(bytes).filter(|_| !self.is_own_due) else {
                 return Ok(0);
             };
             if !self.receiving.continues {
@@ -292,14 +292,14 @@ impl Conversation for MysqlConversation {
 
     #[inline]
     fn receive_own(&mut self, bytes: &[u8]) -> Result<usize, Malformed> {
-        if !self.awaits_own {
+        if !self.is_own_due {
             return Ok(0);
         }
         match packet_start(bytes).filter(|(len, ..)| HEADER + len <= bytes.len()) {
             None => Ok(0),
             Some((len, _, start @ [OK, ..])) => {
                 self.after_result(start)?;
-                self.awaits_own = false;
+                self.is_own_due = false;
                 Ok(HEADER + len)
             }
             Some(_) => Err(Malformed("the server has refused to begin a transaction")),
@@ -312,7 +312,7 @@ impl Conversation for MysqlConversation {
 
     fn activity(&self) -> Activity {
         match self.expected {
-            Expected::Command if !self.is_receiving() && !self.awaits_own => Activity::Idle,
+            Expected::Command if !self.is_receiving() && !self.is_own_due => Activity::Idle,
             Expected::Binlog => Activity::Idle,
             Expected::File => Activity::Unfinished,
             _ => Activity::Working,
