@@ -5,6 +5,7 @@
 //! for refusals, which `refusals.rs` collects. `evidence.rs` has what `--strict` needs beyond that, and `waits.rs`
 //! explains long waits.
 
+mod accepting;
 mod caught;
 mod evidence;
 mod failure;
@@ -35,17 +36,18 @@ mod waits;
 use std::collections::HashMap;
 use std::future::pending;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use parking_lot::Mutex;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
+use self::accepting::{accept, listen};
 pub(super) use self::caught::CaughtPorts;
 use self::evidence::{Evidence, Tally};
 use self::failure::Failure;
@@ -298,33 +300,6 @@ impl Ports {
 
 async fn join(tasks: &mut JoinSet<()>) {
     while tasks.join_next().await.is_some() {}
-}
-
-/// Opens a local port. Hundreds of clients may connect at once.
-fn listen() -> io::Result<TcpListener> {
-    let socket = TcpSocket::new_v4()?;
-    socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-    socket.listen(1024)
-}
-
-/// Accepts connections until the command has ended.
-async fn accept(listener: TcpListener, port: Arc<Port>) {
-    let mut finishing = port.nodes.finishing.clone();
-    loop {
-        let accepted = tokio::select! {
-            // The command may have connected and sent a request just before its end.
-            biased;
-            accepted = listener.accept() => accepted,
-            _ = finishing.wait_for(|finishing| *finishing) => return,
-        };
-        let Ok((client, peer)) = accepted else {
-            // The process has too many open files. Other connections may end meanwhile.
-            sleep(Duration::from_millis(100)).await;
-            continue;
-        };
-        let own = Arc::clone(&port);
-        port.spawn(peer, async move { own.serve(client, peer).await });
-    }
 }
 
 /// Waits for the end of the command. Returns only if the client still has its connection then: it is a

@@ -8,6 +8,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use super::Snapshot;
 use super::plan::Plan;
+use crate::base::pause::Pause;
 use crate::cli::failed::Failed;
 use crate::marks::ledger::etcd::{
     self, Agent, EtcdLedger, Event, FORMAT, FORMAT_ALL, FORMAT_FLOORS, NAME_BYTES_MAX, OpenError, Reader,
@@ -176,7 +177,7 @@ fn write(ledger: &EtcdLedger, changes: &[Change]) -> Result<(), StoreError> {
             if ledger.over().is_some() || Instant::now() > deadline {
                 return Err(error);
             }
-            std::thread::sleep(RETRY_PAUSE);
+            std::thread::sleep(Pause::jittered(RETRY_PAUSE));
         }
         progress.advance_by(part.len());
     }
