@@ -11,44 +11,39 @@ use tokio::time::sleep;
 
 use super::Port;
 
-/// Hundreds of clients may connect at once.
-const BACKLOG: u32 = 1024;
-
 pub(super) fn listen() -> io::Result<TcpListener> {
     let socket = TcpSocket::new_v4()?;
     socket.bind((Ipv4Addr::LOCALHOST, 0).into())?;
-    socket.listen(BACKLOG)
+    // Hundreds of clients may connect at once.
+    socket.listen(1024)
 }
 
 pub(super) async fn accept(listener: TcpListener, port: Arc<Port>) {
     let mut finishing = port.nodes.finishing.clone();
-    let start = |(client, peer): (TcpStream, SocketAddr)| {
-        let own = Arc::clone(&port);
-        port.spawn(peer, async move { own.serve(client, peer).await });
-    };
     loop {
         let accepted = tokio::select! {
-            biased;
-            _ = finishing.wait_for(|finishing| *finishing) => break,
             accepted = listener.accept() => accepted,
+            // The command may have connected and sent a request just before its end.
+            _ = finishing.wait_for(|finishing| *finishing) => accept_now(&listener),
         };
         match accepted {
-            Ok(connection) => start(connection),
+            Ok((client, peer)) => {
+                let own = Arc::clone(&port);
+                port.spawn(peer, async move { own.serve(client, peer).await });
+            }
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
             // The process has too many open files. Other connections may end meanwhile.
             Err(_) => sleep(Duration::from_millis(100)).await,
         }
     }
-    // The command may have connected and sent a request just before its end.
-    (0..=BACKLOG)
-        .map_while(|_| take_queued(&listener))
-        .for_each(start);
 }
 
-/// Asks the kernel itself, because the runtime may not have heard of the connection yet.
-fn take_queued(listener: &TcpListener) -> Option<(TcpStream, SocketAddr)> {
-    let (client, peer) = SockRef::from(listener).accept().ok()?;
-    client.set_nonblocking(true).ok()?;
-    Some((TcpStream::from_std(client.into()).ok()?, peer.as_socket()?))
+/// Asks the kernel, because tokio may not have seen the connection yet. `WouldBlock` means that none is queued.
+fn accept_now(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+    let (client, peer) = SockRef::from(listener).accept()?;
+    let peer = peer.as_socket().ok_or(io::ErrorKind::InvalidData)?;
+    client.set_nonblocking(true)?;
+    Ok((TcpStream::from_std(client.into())?, peer))
 }
 
 #[cfg(test)]
