@@ -20,15 +20,29 @@ pub(super) fn listen() -> io::Result<TcpListener> {
 
 pub(super) async fn accept(listener: TcpListener, port: Arc<Port>) {
     let mut finishing = port.nodes.finishing.clone();
+    let too_late = async {
+        let _has_ended = finishing.wait_for(|finishing| *finishing).await.is_ok();
+        port.nodes.finish_limit.reached().await;
+    };
+    tokio::select! {
+        () = accept_all(&listener, &port) => {}
+        // What is still queued is unknown, and may be a write.
+        () = too_late => port.refusals.note_unchecked("a connection"),
+    }
+}
+
+/// Returns when the command has ended and no connection is queued.
+async fn accept_all(listener: &TcpListener, port: &Arc<Port>) {
+    let mut finishing = port.nodes.finishing.clone();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
             // The command may have connected and sent a request just before its end.
-            _ = finishing.wait_for(|finishing| *finishing) => accept_now(&listener),
+            _ = finishing.wait_for(|finishing| *finishing) => accept_now(listener),
         };
         match accepted {
             Ok((client, peer)) => {
-                let own = Arc::clone(&port);
+                let own = Arc::clone(port);
                 port.spawn(peer, async move { own.serve(client, peer).await });
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
@@ -50,25 +64,91 @@ fn accept_now(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
 mod tests {
     use std::io::Write;
     use std::net::TcpStream;
+    use std::process::Command;
     use std::sync::Arc;
+    use std::time::Duration;
+
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    use tokio::time::{sleep, timeout};
 
     use crate::hold::term::Term;
     use crate::hold::via::{Ports, Via};
 
-    #[tokio::test]
-    async fn writes_of_a_command_that_ends_before_the_runtime_looks_at_the_port_are_noticed() {
+    /// A port whose command has sent two writes, and has left before either was accepted.
+    fn with_two_queued_writes() -> Ports {
         let via = Via::read("V=http://127.0.0.1:1").unwrap();
         let term = Arc::new(Term::awaited("job".as_ref()));
-        let mut ports = Ports::open(&[via], Vec::new(), &term, "Fencing-Token", false).unwrap();
+        let ports = Ports::open(&[via], Vec::new(), &term, "Fencing-Token", false).unwrap();
         for _ in 0..2 {
             let mut client = TcpStream::connect(("127.0.0.1", ports.ports[0].number)).unwrap();
             client.write_all(b"PUT /a HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         }
-        ports.finish().await;
+        ports
+    }
+
+    fn assert_both_were_noticed(ports: &Ports) {
         let refusal = ports.refusal().unwrap();
         assert!(
             refusal.contains("PUT /a") && refusal.contains("1 more"),
             "{refusal}"
         );
+    }
+
+    /// The limit of files holds for the whole process. So the test runs again in a process of its own, and goes on only there.
+    fn is_alone() -> bool {
+        const ALONE: &str = "FENCEGATE_TEST_ALONE";
+        if std::env::var_os(ALONE).is_some() {
+            return true;
+        }
+        let name = std::thread::current().name().unwrap().to_owned();
+        let mut alone = Command::new(std::env::current_exe().unwrap());
+        let ended = alone.args([&name, "--exact"]).env(ALONE, "1").output().unwrap();
+        let said = String::from_utf8_lossy(&ended.stdout);
+        assert!(said.contains(" 1 passed"), "{said}");
+        false
+    }
+
+    /// Gives the limit as it was.
+    fn allow_no_more_files() -> Rlimit {
+        let usual = getrlimit(Resource::Nofile);
+        let none = Rlimit {
+            current: Some(0),
+            ..usual
+        };
+        setrlimit(Resource::Nofile, none).unwrap();
+        usual
+    }
+
+    #[tokio::test]
+    async fn writes_of_a_command_that_ends_before_the_runtime_looks_at_the_port_are_noticed() {
+        let mut ports = with_two_queued_writes();
+        ports.finish().await;
+        assert_both_were_noticed(&ports);
+    }
+
+    #[tokio::test]
+    async fn queued_writes_wait_for_a_free_file() {
+        if !is_alone() {
+            return;
+        }
+        let mut ports = with_two_queued_writes();
+        let usual = allow_no_more_files();
+        tokio::join!(ports.finish(), async {
+            sleep(Duration::from_millis(250)).await;
+            setrlimit(Resource::Nofile, usual).unwrap();
+        });
+        assert_both_were_noticed(&ports);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wait_for_a_free_file_ends_and_is_no_success() {
+        if !is_alone() {
+            return;
+        }
+        let mut ports = with_two_queued_writes();
+        allow_no_more_files();
+        timeout(Duration::from_secs(31), ports.finish()).await.unwrap();
+        let refusal = ports.refusal().unwrap();
+        assert!(refusal.contains("was not forwarded"), "{refusal}");
     }
 }
