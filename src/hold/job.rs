@@ -202,7 +202,9 @@ impl Job {
             match (self.status, running.first()) {
                 // A process may have started another one and ended while the lists were read. The other one
                 // is a new child then.
-                (Some(status), None) if own_children().iter().all(|id| children.contains(id)) => {
+                (Some(status), None)
+                    if processes::can_list() && own_children().iter().all(|id| children.contains(id)) =>
+                {
                     return code_of(status);
                 }
                 (Some(status), Some(_))

@@ -1,7 +1,7 @@
 //! The processes that this process has started, directly or not, as the kernel lists them in `/proc`.
 
 use std::collections::HashSet;
-use std::fs::{self, DirEntry};
+use std::fs::{self, DirEntry, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::LazyLock;
@@ -71,6 +71,13 @@ pub(super) fn children(id: u32) -> Vec<u32> {
     ids.split_ascii_whitespace()
         .filter_map(|id| id.parse().ok())
         .collect()
+}
+
+/// Whether this process can open the two files that [`children`] needs. Without them, each list looks empty.
+pub(super) fn can_list() -> bool {
+    let files = [File::open("/proc/self/stat"), File::open("/proc/self/stat")];
+    let mut errors = files.iter().filter_map(|file| file.as_ref().err());
+    !errors.any(|error| matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE)))
 }
 
 /// The entries of a folder in `/proc`. There are none if the process has ended.

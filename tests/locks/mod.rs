@@ -14,6 +14,7 @@ mod follow;
 mod hold;
 mod kubernetes;
 mod names;
+mod no_files;
 mod random_leases;
 mod redis;
 mod services;
