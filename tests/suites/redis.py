@@ -28,9 +28,6 @@ RETRIES_MAX = 30
 WAYS = ["direct", "gate", "token"]
 TOOLS = ["redis-server", "redis-cli", "redis-benchmark", "redis-check-aof", "redis-check-rdb"]
 
-# This test sends on two connections without waiting in between, and hangs if the second command arrives
-# first. No proxy can keep this order.
-RACES = ["BRPOPLPUSH with multiple blocked clients"]
 # These tests need other servers: with modules, in clusters, or with TLS.
 OTHER_SERVERS = "bloom graph json search timeseries cluster sentinel sentinel_managed_connection ssl".split()
 # These tests always connect to the ports 6379 and 6380.
@@ -162,11 +159,15 @@ def without_number(test):
 def read_expected(path):
     """Reads lines `suite | ways | test | why`. `gate?` means that the result may differ, but need not."""
     expected = {}
-    for line in path.read_text().splitlines():
-        if line.strip() and not line.startswith("#"):
-            suite, ways, test, why = (part.strip() for part in line.split(" | ", 3))
-            expected |= {(suite, way, test): why for way in ways.split()}
+    for suite, ways, test, why in read_rows(path):
+        expected |= {(suite, way, test): why for way in ways.split()}
     return expected
+
+
+def read_rows(path):
+    """The four columns of each line that is no comment."""
+    lines = [line for line in path.read_text().splitlines() if line.strip() and not line.startswith("#")]
+    return [[part.strip() for part in line.split(" | ", 3)] for line in lines]
 
 
 def run(name, way, args, only=None, label=None):
@@ -205,6 +206,7 @@ def redis_suite(folder, port, way, args, only):
     for tool in TOOLS:
         (tree / "src" / tool).unlink(missing_ok=True)
         (tree / "src" / tool).symlink_to(shutil.which(tool) or f"/usr/bin/{tool}")
+    add_waits(tree)
     if way == "token":
         client = tree / "tests/support/redis.tcl"
         connected = "    fconfigure $fd -translation binary\n    set id [incr"
@@ -216,19 +218,31 @@ def redis_suite(folder, port, way, args, only):
     command = ["./runtest", "--host", "127.0.0.1", "--port", str(port), "--baseport", str(free_port(30000))]
     # Some slow tests need the process id of the server. The other tests take some minutes.
     command += ["--tags", "-slow", "--durable", "--dont-clean"]
-    for test in RACES:
-        command += ["--skiptest", test]
     for test in only or []:
         command += ["--only", test]
     run_with_timeout(command, tree, folder / "suite.log")
     return tcl_results((folder / "suite.log").read_text(errors="replace"))
 
 
+def add_waits(tree):
+    """Adds the waits of `waits.txt` to this copy of the suite."""
+    with open(tree / "tests/support/util.tcl", "a") as procedures:
+        procedures.write((HERE / "waits.tcl").read_text())
+    for file, test, before, wait in read_rows(HERE / "waits.txt"):
+        path = tree / "tests" / f"{file}.tcl"
+        # From the test's name to the end of the line. It never reaches into the next test.
+        place = rf'test ["{{]{re.escape(test)}["}}].*\n(?:(?!\s*test ).*\n)*?.*{re.escape(before)}.*\n'
+        text, count = re.subn(place, rf"\g<0>{wait}\n", path.read_text())
+        if count != 1:
+            raise RuntimeError(f"waits.txt: {file} has {count} tests {test!r} with {before!r}, not one")
+        path.write_text(text)
+
+
 def tcl_results(text):
     text = re.sub(r"\x1b\[[0-9;]*m", "", text)
     found = {}
     for line in text.splitlines():
-        if line.startswith("[exception]"):
+        if line.startswith(("[exception]", "[TIMEOUT]")):
             # The suite has stopped at this point.
             raise RuntimeError(line)
         passed = re.match(r"\[ok\]: (.*) \(\d+ ms\)$", line)
