@@ -8,6 +8,7 @@ use std::thread;
 use crate::clients::held::entrance;
 use crate::harness::backends::{ACCESS_KEY, S3, SECRET_KEY, program, run};
 use crate::harness::gate::Setup;
+use crate::harness::skips::skip_without_conda;
 
 /// Reads pass, so that each command gets as far as its write.
 const BUCKET: &str = r#"
@@ -21,7 +22,7 @@ const BUCKET: &str = r#"
 #[test]
 fn stale_aws_cli_fails_says_why_and_keeps_its_files() {
     let Some(aws) = aws_cli_2() else {
-        return crate::harness::skip("aws-cli 2 is missing. `.ci/setup` installs it with micromamba");
+        return skip_without_conda("aws-cli 2");
     };
     let (store, folder) = (S3::start(), tempfile::tempdir().unwrap());
     let gate = Setup::rules(BUCKET).listener("errors: s3").start(store.port);

@@ -1,30 +1,21 @@
 //! Runs the short part of the suite in `tests/clusters`. `.ci/clusters` runs all of it.
 
-use std::path::Path;
 use std::process::Command;
 
-use crate::harness::{gate, pages, skip};
+use crate::harness::backends::{installed, run};
+use crate::harness::programs::has_from_conda;
+use crate::harness::skips::assert_passed_or_skipped;
+use crate::harness::{gate, pages};
 
 #[test]
 fn stale_holder_writes_to_a_mongodb_replica_set_only_without_catch() {
-    let programs = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    let is_installed = |folder: &str| programs.join(folder).join("installed").exists();
-    if !is_installed("clusters-mongodb") || !is_installed("clusters-mongodb-python") {
-        return skip("MongoDB or pymongo is missing. `.ci/setup` installs them with micromamba");
+    // `.ci/setup --long` installs them.
+    if !has_from_conda(&["clusters-mongodb/installed", "clusters-mongodb-python/installed"]) {
+        return;
     }
-    let output = Command::new(pages::at(".ci/clusters"))
+    installed("python3");
+    assert_passed_or_skipped(&run(Command::new(pages::at(".ci/clusters"))
         .arg("--short")
         .env("FENCEGATE_BIN", gate::program())
-        .env("CLUSTERS_PROGRAMS", programs)
-        .output()
-        .unwrap();
-    let out = String::from_utf8_lossy(&output.stdout);
-    if output.status.code() == Some(NO_SANDBOX) {
-        return skip(out.trim());
-    }
-    let err = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{out}{err}");
+        .env("CLUSTERS_PROGRAMS", env!("CARGO_TARGET_TMPDIR"))));
 }
-
-/// The suite's exit code if this machine can't do a run.
-const NO_SANDBOX: i32 = 77;

@@ -6,7 +6,7 @@ use std::fs;
 use std::process::Stdio;
 
 use crate::clients::held::{entrance, held};
-use crate::harness::backends::{Apache, Nginx, ProgramOutput, program, python, run};
+use crate::harness::backends::{Apache, Nginx, ProgramOutput, program, python_with, run};
 use crate::harness::gate::{Gate, RULE, Setup, ask, rule_with};
 use tempfile::TempDir;
 
@@ -318,7 +318,7 @@ fn clients_that_push_a_large_body_flat_out_read_why_it_was_refused() {
     let entrance = entrance(&gate, 33);
     let url = format!("http://127.0.0.1:{}/orders/a", entrance.port);
     for size in [100_000, 10_000_000, 50_000_000] {
-        let mut requests = program(&python(), folder.path());
+        let mut requests = program(&python_with(&["requests"]), folder.path());
         let put = run(requests.args(["-c", PUSH, &url, &size.to_string()]));
         assert_eq!(put.is_fine().out, "412 34 stale-token\n", "{size} bytes");
         fs::write(folder.path().join("large"), vec![b'x'; size]).unwrap();

@@ -3,9 +3,12 @@
 
 use std::fs;
 
-use crate::harness::backends::{ACCESS_KEY, Apache, ProgramOutput, S3, SECRET_KEY, program, python, run};
+use crate::harness::backends::{
+    ACCESS_KEY, Apache, ProgramOutput, S3, SECRET_KEY, program, python_with, run,
+};
 use crate::harness::gate::{Gate, Setup, ask};
 use crate::harness::pages::{Block, blocks, page, section};
+use crate::harness::programs::with_clients;
 use tempfile::TempDir;
 
 const RULES: &str = r#"
@@ -52,10 +55,10 @@ impl Site {
             );
         let interpreter = match language {
             "sh" => "/bin/sh".into(),
-            _ => python(),
+            _ => python_with(&["boto3", "requests"]),
         };
         let mut command = program(&interpreter, self.folder.path());
-        command.args(["-c", &text]).envs([
+        command.args(["-c", with_clients(&text)]).envs([
             ("AWS_ACCESS_KEY_ID", ACCESS_KEY),
             ("AWS_SECRET_ACCESS_KEY", SECRET_KEY),
         ]);
@@ -130,6 +133,6 @@ fn the_example_for_redis_writes_with_its_token() {
     let (server, gate) = crate::harness::redis::start();
     let example = blocks(section(&page("docs/protocols.md"), "## Redis")).remove(0);
     let script = example.text.replace("6380", &gate.port.to_string());
-    run(program(&python(), gate.folder.path()).args(["-c", &script])).is_fine();
+    run(program(&python_with(&["boto3", "requests"]), gate.folder.path()).args(["-c", &script])).is_fine();
     assert!(server.client().ask("GET orders:1").contains("paid"));
 }

@@ -1,10 +1,10 @@
 //! Runs the short part of the suite in `tests/lake`. `.ci/lake` runs all of it.
 
-use std::path::Path;
 use std::process::Command;
 
-use crate::harness::backends::{python, run};
-use crate::harness::{gate, pages, skip};
+use crate::harness::backends::{python_with, run};
+use crate::harness::programs::has_from_conda;
+use crate::harness::{gate, pages};
 
 #[test]
 fn tools_work_on_minio_as_without_the_gate_and_only_with_the_lock_of_their_table() {
@@ -17,24 +17,17 @@ fn uploads_that_are_cut_at_their_last_bytes_never_land_late_in_minio_or_seaweedf
 }
 
 fn run_short_part(script: &str, other_programs: &[&str]) {
-    let programs = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    for program in ["minio-server/bin/minio", "minio-client/bin/mc", "awscli/bin/aws"]
-        .iter()
-        .chain(other_programs)
-    {
-        if !programs.join(program).exists() {
-            return skip(&format!(
-                "{program} is missing. `.ci/setup` installs it with micromamba"
-            ));
-        }
+    let programs = ["minio-server/bin/minio", "minio-client/bin/mc", "awscli/bin/aws"];
+    if !has_from_conda(&programs) || !has_from_conda(other_programs) {
+        return;
     }
-    let mut suite = Command::new(python());
+    let mut suite = Command::new(python_with(&["boto3"]));
     suite
         .arg("-B")
         .arg(pages::at(script))
         .arg("--short")
         .env("FENCEGATE_BIN", gate::program())
-        .env("LAKE_PROGRAMS", programs);
+        .env("LAKE_PROGRAMS", env!("CARGO_TARGET_TMPDIR"));
     let printed = run(&mut suite);
     assert_eq!(printed.code, Some(0), "{}{}", printed.out, printed.err);
 }

@@ -116,7 +116,7 @@ attempt('10.0.0.5')
     }
     fs::write(folder.path().join("rules"), recipe("nftables", GATE)).unwrap();
     let output = run(unshare()
-        .args(["-rn", "/usr/bin/python3", "-c", SCRIPT])
+        .args(["-rn", installed("/usr/bin/python3"), "-c", SCRIPT])
         .arg(gate::program()));
     let verdicts: Vec<_> = output
         .is_fine()

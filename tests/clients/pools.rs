@@ -4,10 +4,8 @@
 use std::process::Command;
 
 use crate::harness::backends::{python, run};
-use crate::harness::{gate, pages, skip};
-
-/// The suite's exit code if a program or a library is missing.
-const SKIPPED: i32 = 77;
+use crate::harness::skips::assert_passed_or_skipped;
+use crate::harness::{gate, pages};
 
 #[test]
 fn services_keep_their_pools_and_lose_no_update_when_workers_pause() {
@@ -40,8 +38,5 @@ fn run_suite(script: &str, names: &[&str]) {
         .env("FENCEGATE_BIN", gate::program())
         .env("POOLS_PROGRAMS", env!("CARGO_TARGET_TMPDIR"));
     let printed = run(&mut suite);
-    if printed.code == Some(SKIPPED) {
-        return skip(printed.out.trim());
-    }
-    assert_eq!(printed.code, Some(0), "{}{}", printed.out, printed.err);
+    assert_passed_or_skipped(&printed);
 }

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::mpsc::channel;
 
 use crate::clients::held::entrance;
-use crate::harness::backends::{ACCESS_KEY, ProgramOutput, S3, SECRET_KEY, program, python, run};
+use crate::harness::backends::{ACCESS_KEY, ProgramOutput, S3, SECRET_KEY, program, python_with, run};
 use crate::harness::gate::{self, Conn, Gate, PATIENCE, Pki, RawBackend, Setup, read_request};
 use crate::harness::secrets::Secrets;
 use tempfile::TempDir;
@@ -37,7 +37,7 @@ fn boto3(script: &str, folder: &Path, port: u16, words: &[&str]) -> ProgramOutpu
     let script = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/clients")
         .join(script);
-    let mut command = program(&python(), folder);
+    let mut command = program(&python_with(&["boto3", "requests"]), folder);
     command.arg(script).arg(format!("http://127.0.0.1:{port}"));
     run(command.args(words))
 }
@@ -150,10 +150,10 @@ fn signed_requests_and_presigned_urls_pass_hold_and_a_gate_with_tls() {
         .start(store.port);
     let url = format!("https://localhost:{}", gate.port);
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/clients/boto3_presigned.py");
-    let early = run(program(&python(), folder.path()).args([script, &url]));
+    let early = run(program(&python_with(&["boto3", "requests"]), folder.path()).args([script, &url]));
     let mut hold = program(gate::program().to_str().unwrap(), folder.path());
     hold.args(["hold", "--lock", "exec:echo 34", "--via", &format!("STORE={url}")])
-        .args(["--", &python(), script])
+        .args(["--", &python_with(&["boto3", "requests"]), script])
         .envs([("GATE", &*url), ("EARLY", early.is_fine().out.trim())]);
     let printed = run(hold.env("SSL_CERT_FILE", pki.path("ca.pem")));
     assert_eq!(

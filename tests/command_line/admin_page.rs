@@ -5,6 +5,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use crate::harness::admin::{Backend, Connection, Gate, OBJECTS};
+use crate::harness::backends::{installed, python};
 
 fn start() -> (Backend, Gate) {
     let backend = Backend::start();
@@ -25,7 +26,8 @@ fn each_screen_and_action_works_in_a_browser() {
         env!("CARGO_MANIFEST_DIR"),
         "/tests/command_line/admin_page/visit.py"
     );
-    let output = Command::new("python3")
+    installed(&std::env::var("CHROMIUM").unwrap_or_else(|_| "chromium".into()));
+    let output = Command::new(python())
         .args(["-B", script, env!("CARGO_BIN_EXE_fencegate")])
         .output()
         .unwrap();

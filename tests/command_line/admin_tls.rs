@@ -4,6 +4,7 @@ use std::net::TcpStream;
 use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::harness::backends::installed;
 use crate::harness::gate::{Gate, PATIENCE, Pki, Setup, Stub, ask};
 use fencegate::config::Problem;
 use fencegate::protocols;
@@ -22,7 +23,7 @@ fn start(keys: &str) -> (Stub, Gate) {
 
 /// Requests this path with curl. The first result is the status and the HTTP version, for example `200 1.1`.
 fn curl(gate: &Gate, pki: &Pki, host: &str, path: &str, words: &[&str]) -> (String, Output) {
-    let output = Command::new("curl")
+    let output = Command::new(installed("curl"))
         .args(["-sS", "--noproxy", "*", "--max-time", "20"])
         .args(["--cacert", &pki.show("ca.pem")])
         .args(["--resolve", &format!("{host}:{}:127.0.0.1", gate.admin)])
@@ -30,7 +31,7 @@ fn curl(gate: &Gate, pki: &Pki, host: &str, path: &str, words: &[&str]) -> (Stri
         .args(words)
         .arg(format!("https://{host}:{}{path}", gate.admin))
         .output()
-        .expect("curl is installed by .ci/setup");
+        .unwrap();
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     (text.lines().last().unwrap_or_default().to_owned(), output)
 }

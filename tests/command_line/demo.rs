@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
+use crate::harness::backends::installed;
+
 /// A run of the demo. All its processes inherit its `TMPDIR`, and the tests find them by it.
 struct Run {
     folder: TempDir,
@@ -160,12 +162,16 @@ fn with_the_gate_the_same_late_writes_are_refused_and_nothing_is_lost() {
         "while A's upload is still open",
         "its upload was cut at",
         "holds both bookings; balance 40",
-        "ends the script: exit code 76",
-        "/nightly/report: report of B",
     ] {
         assert!(text.contains(claim), "{claim:?} is missing in: {text}");
     }
     assert_nothing_left(&folder);
+    // The demo leaves out its last scene without these programs.
+    installed("etcd");
+    installed("curl");
+    for claim in ["ends the script: exit code 76", "/nightly/report: report of B"] {
+        assert!(text.contains(claim), "{claim:?} is missing in: {text}");
+    }
 }
 
 #[test]

@@ -21,12 +21,13 @@ use fencegate::{
 use regex::Regex;
 use serde_json::Value;
 
-use crate::harness::backends::python;
+use crate::harness::backends::{installed, python};
 use crate::harness::gate::program;
 use crate::harness::released::{folder, snapshots};
 
 #[test]
 fn flags_exit_codes_keys_json_and_metrics_of_each_release_still_hold() {
+    installed("openssl");
     let mut tour = Command::new(python());
     let tour = tour.arg("-B").arg(folder().join("tour.py")).arg(program());
     let tour = tour.output().unwrap();
@@ -49,6 +50,8 @@ fn flags_exit_codes_keys_json_and_metrics_of_each_release_still_hold() {
 
 #[test]
 fn each_command_reads_urls_as_the_release_did() {
+    installed("openssl");
+    installed("/usr/sbin/ip");
     let mut reading = Command::new(python());
     let reading = reading
         .arg("-B")

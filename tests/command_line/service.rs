@@ -9,6 +9,7 @@ use fencegate::observe::{Levels, Metrics, Side, TextFormat};
 use regex::Regex;
 use serde_json::{Value, json};
 
+use crate::harness::backends::installed;
 use crate::harness::gate::{PATIENCE, Setup, program, put, start_with, wait_until};
 use crate::harness::pages;
 
@@ -135,11 +136,11 @@ fn monitoring(file: &str) -> String {
 /// Runs a program in `packaging/`, and returns what it prints.
 #[track_caller]
 fn run(program: impl AsRef<OsStr>, arguments: &[&str]) -> String {
-    let output = Command::new(program)
+    let output = Command::new(installed(program.as_ref().to_str().unwrap()))
         .args(arguments)
         .current_dir(pages::at("packaging"))
         .output();
-    let output = output.expect("the program is installed by .ci/setup");
+    let output = output.unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }

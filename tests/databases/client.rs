@@ -441,3 +441,9 @@ pub const DEPRECATE_EOF: u32 = 1 << 24;
 /// Protocol 4.1 with a database, local files, transactions, several statements, plugins and attributes.
 const CAPABILITIES: u32 = 0x001f_a28d;
 const MORE_RESULTS: u8 = 8;
+
+/// Runs the steps of an asynchronous driver. A test with `#[tokio::test]` couldn't be skipped.
+pub fn block_on(steps: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.unwrap().block_on(steps);
+}

@@ -2,14 +2,14 @@
 
 use std::fmt::Debug;
 use std::process::{Command, Stdio};
-use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{LazyLock, OnceLock};
 
 use crate::databases::client::{Client, Login, Protocol, text};
+use crate::harness::backends::installed;
 use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
 use crate::harness::locks::{PASSWORD, Service, oracle_program, postgres_program, remove_at_exit};
 use crate::harness::relay::Relay;
-use crate::harness::skip;
 
 /// A database with an empty table `writes`, and a table `latch` with one row.
 pub struct Database {
@@ -21,7 +21,8 @@ pub struct Database {
 
 impl Database {
     pub fn postgres() -> Database {
-        Database::new(Protocol::Postgres, *POSTGRES)
+        static PORT: OnceLock<u16> = OnceLock::new();
+        Database::new(Protocol::Postgres, *PORT.get_or_init(|| start_postgres().keep()))
     }
 
     /// At a server that no other test uses.
@@ -34,7 +35,7 @@ impl Database {
     /// At MariaDB, or with `FENCEGATE_MYSQL=oracle` at Oracle's MySQL.
     pub fn mysql() -> Database {
         match std::env::var("FENCEGATE_MYSQL").as_deref() {
-            Ok("oracle") => Database::oracle().expect(NO_ORACLE),
+            Ok("oracle") => Database::oracle().expect("FENCEGATE_MYSQL needs Oracle's MySQL"),
             Ok("mariadb") | Err(_) => Database::mariadb_only(),
             Ok(other) => panic!("FENCEGATE_MYSQL is {other}, and has to be mariadb or oracle"),
         }
@@ -42,15 +43,18 @@ impl Database {
 
     /// For a test that needs MariaDB's own SQL or commands.
     pub fn mariadb_only() -> Database {
-        Database::new(Protocol::Mysql, *MARIADB)
+        static PORT: OnceLock<u16> = OnceLock::new();
+        Database::new(Protocol::Mysql, *PORT.get_or_init(|| start_mariadb().keep()))
     }
 
     /// At Oracle's MySQL. If that is not installed, it says that the test is skipped.
     pub fn oracle() -> Option<Database> {
-        if ORACLE.is_none() {
-            skip(NO_ORACLE);
-        }
-        let mut db = Database::new(Protocol::Mysql, (*ORACLE)?);
+        static PORT: OnceLock<u16> = OnceLock::new();
+        let client = oracle_program("mysql")?;
+        let mut db = Database::new(
+            Protocol::Mysql,
+            *PORT.get_or_init(|| start_oracle(&client).keep()),
+        );
         db.is_oracle = true;
         Some(db)
     }
@@ -201,7 +205,7 @@ impl Database {
     /// A program with the environment that libpq needs to log in with this token.
     pub fn program(&self, program: &str, port: u16, token: u64) -> Command {
         let mut command = Command::new("timeout");
-        command.args(["300", program]).envs([
+        command.args(["300", installed(program)]).envs([
             ("PGHOST", "127.0.0.1"),
             ("PGPORT", &port.to_string()),
             ("PGDATABASE", &self.name),
@@ -270,7 +274,6 @@ pub fn fails<T: Debug>(result: Result<T, String>, part: &str) {
     assert!(error.contains(part), "{part:?} is not in: {error}");
 }
 
-const NO_ORACLE: &str = "Oracle's MySQL is missing: `.ci/setup` installs it";
 pub const BLOCKED: &str = "UPDATE latch SET n = n + 1";
 pub const BY_USER: &str = r"name: all, resource: db, token: { user: true, pattern: '\+(\d+)$', strip: true }";
 pub const BY_TLV: &str = "name: all, resource: { proxy_tlv: 0xE0 }, token: { proxy_tlv: 0xE1 }";
@@ -284,8 +287,6 @@ pub static PKI: LazyLock<Pki> = LazyLock::new(|| {
     std::fs::write(pki.path("pg_hba.conf"), "host all all all md5\n").unwrap();
     pki
 });
-
-static POSTGRES: LazyLock<u16> = LazyLock::new(|| start_postgres().keep());
 
 /// The user `me` logs in with SCRAM. The others use MD5, which takes less time.
 fn start_postgres() -> Service {
@@ -312,7 +313,7 @@ fn start_postgres() -> Service {
 }
 
 /// Only the user `boss` may stop the statements of other users.
-static MARIADB: LazyLock<u16> = LazyLock::new(|| {
+fn start_mariadb() -> Service {
     let options = &[
         "--max-allowed-packet=64M",
         "--max-connections=300",
@@ -332,12 +333,12 @@ static MARIADB: LazyLock<u16> = LazyLock::new(|| {
         format!("GRANT ALL ON {databases}.* TO {user} IDENTIFIED BY '{PASSWORD}' {more};\n")
     });
     let files = ["server.pem", "server.key"].map(|name| PKI.path(name));
-    Service::mariadb_with(options, &files, &users.concat()).keep()
-});
+    Service::mariadb_with(options, &files, &users.concat())
+}
 
-/// It has the users of [`MARIADB`]. Their passwords are in the server's cache, so that [`Client`] can log in without
+/// It has the users of [`start_mariadb`]. Their passwords are in the server's cache, so that [`Client`] can log in without
 /// TLS. A test must not empty the whole cache with `FLUSH PRIVILEGES`.
-static ORACLE: LazyLock<Option<u16>> = LazyLock::new(|| {
+fn start_oracle(client: &str) -> Service {
     let options = &[
         "--max-connections=300",
         "--innodb-flush-log-at-trx-commit=0",
@@ -352,11 +353,11 @@ static ORACLE: LazyLock<Option<u16>> = LazyLock::new(|| {
          GRANT ALL ON `test%`.* TO me, job, other;\nGRANT ALL ON *.* TO boss WITH GRANT OPTION;\n"
     );
     let files = ["server.pem", "server.key"].map(|name| PKI.path(name));
-    let program = oracle_program("mysql")?;
-    let port = Service::oracle_with(options, &files, &users)?.keep();
+    let server = Service::oracle_with(options, &files, &users).unwrap();
+    let port = server.port;
     for user in ["me", "job", "other", "boss"] {
         let words = format!("--no-defaults -h127.0.0.1 -P{port} -u{user} -p{PASSWORD} -e DO(1)");
-        output(Command::new(&program).args(words.split(' '))).unwrap();
+        output(Command::new(client).args(words.split(' '))).unwrap();
     }
-    Some(port)
-});
+    server
+}

@@ -1,18 +1,18 @@
 //! `caching_sha2_password` of Oracle's MySQL, while the server has not cached the password. Each test tries the
 //! gate with and without TLS on each side.
 
-use std::path::Path;
 use std::process::Command;
 
 use mysql_async::prelude::Queryable;
 
 use crate::databases::database::{BY_USER, Database, PKI, fails, output, raise};
 use crate::databases::tls::with_tls;
+use crate::harness::backends::{installed, python_with};
 use crate::harness::gate::{Gate, fences, is_long_run, program};
 use crate::harness::locks::zookeeper::SMALL_JVM;
 use crate::harness::locks::{PASSWORD, oracle_program};
 use crate::harness::pages::at;
-use crate::harness::skip;
+use crate::harness::programs::with_clients;
 
 #[test]
 fn mysql_client_logs_in_under_hold() {
@@ -52,8 +52,9 @@ fn pymysql_logs_in_under_hold() {
     let code = "import os, sys, pymysql; c = pymysql.connect(host='127.0.0.1', port=int(sys.argv[1]), \
                 user=os.environ['USER'], password=os.environ['MYSQL_PWD']).cursor(); \
                 c.execute('SELECT current_user()'); print(c.fetchone()[0])";
+    let python = python_with(&["pymysql"]);
     at_each_gate(|db, gate, _| {
-        let script = format!("{PORT}; /usr/bin/python3 -c \"{code}\" $port");
+        let script = format!("{PORT}; {python} -c \"{code}\" $port");
         assert_eq!(
             under_hold(db, gate, "mysql://GATE", &script).unwrap(),
             account(db)
@@ -63,10 +64,7 @@ fn pymysql_logs_in_under_hold() {
 
 #[test]
 fn mysql2_logs_in_and_changes_its_user_under_hold() {
-    let modules = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pools-node/node_modules");
-    if !modules.exists() {
-        return skip("mysql2 is missing: `.ci/setup` installs it");
-    }
+    let modules = installed(concat!(env!("CARGO_TARGET_TMPDIR"), "/pools-node/node_modules"));
     let code = "const {V, USER, MYSQL_PWD: password} = process.env; \
                 require('mysql2/promise').createConnection({uri: V, user: USER, password, connectTimeout: 120000}) \
                 .then(async (c) => { \
@@ -77,7 +75,7 @@ fn mysql2_logs_in_and_changes_its_user_under_hold() {
             true => r#"mysql://GATE?ssl={"rejectUnauthorized":false}"#,
             false => "mysql://GATE?allowPublicKeyRetrieval=true",
         };
-        let script = format!("NODE_PATH={} node -e \"{code}\"", modules.display());
+        let script = format!("NODE_PATH={modules} node -e \"{code}\"");
         assert_eq!(
             under_hold(db, gate, url, &script).unwrap(),
             format!("{}b@%", db.name)
@@ -91,7 +89,8 @@ fn jdbc_logs_in_under_hold() {
         // Each start of Java takes seconds.
         if has_tls || is_long_run() {
             let class = at("tests/databases/Login.java");
-            let options = SMALL_JVM.join(" ") + " -cp /usr/share/java/mariadb-java-client.jar";
+            let options =
+                SMALL_JVM.join(" ") + " -cp " + installed("/usr/share/java/mariadb-java-client.jar");
             let script = format!("java {options} {}", class.display());
             assert_eq!(
                 under_hold(db, gate, "jdbc:mariadb://GATE", &script).unwrap(),
@@ -167,7 +166,7 @@ fn under_hold(db: &Database, gate: &Gate, url: &str, script: &str) -> Result<Str
     hold.arg("300").arg(program());
     hold.args(["hold", "--ttl", "10m", "--lock", "exec:echo 33", "--via", &via]);
     hold.envs([("USER", &*db.name), ("MYSQL_PWD", PASSWORD)]);
-    output(hold.args(["--", "sh", "-c", script]))
+    output(hold.args(["--", "sh", "-c", with_clients(script)]))
 }
 
 /// Makes the test's two users anew. One has the name of its database, and the other has a `b` behind it.

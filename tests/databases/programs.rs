@@ -2,7 +2,9 @@
 
 use mysql_async::prelude::Queryable;
 
+use crate::databases::client::block_on;
 use crate::databases::database::{BY_USER, Database, fails, insert, output};
+use crate::harness::backends::{installed, python_with};
 use crate::harness::gate::Gate;
 use crate::harness::locks::zookeeper::SMALL_JVM;
 use crate::harness::locks::{PASSWORD, postgres_program};
@@ -59,7 +61,7 @@ fn jdbc_is_fenced() {
     );
     let mut java = db.program("java", gate.port, 0);
     java.args(SMALL_JVM)
-        .args(["-cp", "/usr/share/java/postgresql.jar"]);
+        .args(["-cp", installed("/usr/share/java/postgresql.jar")]);
     assert_eq!(
         output(java.arg(at("tests/databases/Jdbc.java")).arg(url)).unwrap(),
         "ZF001"
@@ -88,34 +90,36 @@ fn mariadb_client_works_without_compression_and_progress_reports() {
     );
 }
 
-#[tokio::test]
-async fn mysql_async_is_fenced() {
+#[test]
+fn mysql_async_is_fenced() {
     let db = Database::mysql();
     let gate = db.setup_with(&[BY_USER]).start(db.port);
     let url = format!(
         "mysql://me%2B33:{PASSWORD}@127.0.0.1:{}/{}?prefer_socket=false",
         gate.port, db.name
     );
-    let mut old = mysql_async::Conn::from_url(url).await.unwrap();
-    old.exec_batch("INSERT INTO writes VALUES (?)", [(1,), (2,)])
-        .await
-        .unwrap();
-    for _ in 0..2 {
-        let rows: Vec<u64> = old.exec("SELECT n FROM writes WHERE n > ?", (1,)).await.unwrap();
-        assert_eq!(rows, [2]);
-    }
-    old.reset().await.unwrap();
-    old.query_drop(format!("BEGIN; {}", insert(33))).await.unwrap();
-    db.login(gate.port).user("job+34").open();
-    fails(
-        old.query_drop("COMMIT").await.map_err(|error| error.to_string()),
-        "fencegate: stale-token",
-    );
-    assert_eq!(db.writes(), [1, 2]);
+    block_on(async {
+        let mut old = mysql_async::Conn::from_url(url).await.unwrap();
+        old.exec_batch("INSERT INTO writes VALUES (?)", [(1,), (2,)])
+            .await
+            .unwrap();
+        for _ in 0..2 {
+            let rows: Vec<u64> = old.exec("SELECT n FROM writes WHERE n > ?", (1,)).await.unwrap();
+            assert_eq!(rows, [2]);
+        }
+        old.reset().await.unwrap();
+        old.query_drop(format!("BEGIN; {}", insert(33))).await.unwrap();
+        db.login(gate.port).user("job+34").open();
+        fails(
+            old.query_drop("COMMIT").await.map_err(|error| error.to_string()),
+            "fencegate: stale-token",
+        );
+        assert_eq!(db.writes(), [1, 2]);
+    });
 }
 
 fn python(db: &Database, gate: &Gate, function: &str) {
-    let mut python = db.program("/usr/bin/python3", gate.port, 33);
+    let mut python = db.program(&python_with(&["asyncpg", "psycopg", "pymysql"]), gate.port, 33);
     output(python.arg(at("tests/databases/drivers.py")).arg(function)).unwrap();
     assert_eq!(db.writes(), [1, 2, 3]);
 }

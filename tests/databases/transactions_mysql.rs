@@ -2,6 +2,7 @@
 
 use mysql_async::prelude::Queryable;
 
+use crate::databases::client::block_on;
 use crate::databases::database::{BLOCKED, Database, fails, insert};
 use crate::harness::locks::PASSWORD;
 
@@ -131,35 +132,37 @@ fn refused_execution_leaves_its_types_and_no_long_data() {
     assert_eq!(db.writes(), [7]);
 }
 
-#[tokio::test]
-async fn prepared_statement_presents_its_parameters_each_time() {
+#[test]
+fn prepared_statement_presents_its_parameters_each_time() {
     let db = Database::mysql();
     let gate = db.pooled_gate();
     let url = format!(
         "mysql://me:{PASSWORD}@127.0.0.1:{}/{}?prefer_socket=false",
         gate.port, db.name
     );
-    let mut client = mysql_async::Conn::from_url(url).await.unwrap();
-    let tokens: [(mysql_async::Value, _); 6] = [
-        (34.into(), ""),
-        ("33".into(), "stale-token"),
-        (35.0.into(), ""),
-        (34_u64.into(), "stale-token"),
-        ((-1).into(), "malformed-token"),
-        (mysql_async::Value::NULL, "malformed-token"),
-    ];
-    for (token, error) in tokens {
-        client.query_drop("BEGIN").await.unwrap();
-        let presented = client
-            .exec_drop("SET @fencing_resource = ?, @fencing_token = ?", ("a", token))
-            .await;
-        let written = client.exec_drop("INSERT INTO writes VALUES (?)", (1,)).await;
-        for result in [presented, written, client.query_drop("COMMIT").await] {
-            match error {
-                "" => result.unwrap(),
-                _ => fails(result.map_err(|error| error.to_string()), error),
+    block_on(async {
+        let mut client = mysql_async::Conn::from_url(url).await.unwrap();
+        let tokens: [(mysql_async::Value, _); 6] = [
+            (34.into(), ""),
+            ("33".into(), "stale-token"),
+            (35.0.into(), ""),
+            (34_u64.into(), "stale-token"),
+            ((-1).into(), "malformed-token"),
+            (mysql_async::Value::NULL, "malformed-token"),
+        ];
+        for (token, error) in tokens {
+            client.query_drop("BEGIN").await.unwrap();
+            let presented = client
+                .exec_drop("SET @fencing_resource = ?, @fencing_token = ?", ("a", token))
+                .await;
+            let written = client.exec_drop("INSERT INTO writes VALUES (?)", (1,)).await;
+            for result in [presented, written, client.query_drop("COMMIT").await] {
+                match error {
+                    "" => result.unwrap(),
+                    _ => fails(result.map_err(|error| error.to_string()), error),
+                }
             }
         }
-    }
-    assert_eq!(db.writes(), [1, 1]);
+        assert_eq!(db.writes(), [1, 1]);
+    });
 }

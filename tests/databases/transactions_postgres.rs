@@ -2,6 +2,7 @@
 
 use crate::databases::client::{BIND, Client, EXECUTE, FLUSH, SYNC, extended, message, parse};
 use crate::databases::database::{BLOCKED, Database, fails, insert, output};
+use crate::harness::backends::python_with;
 use crate::harness::pages::at;
 
 /// The statements in the extended protocol, with one Sync.
@@ -276,7 +277,7 @@ fn psycopg_and_asyncpg_keep_their_connections() {
     let db = Database::postgres();
     let gate = db.pooled_gate();
     for function in ["with_psycopg", "with_asyncpg"] {
-        let mut python = db.program("/usr/bin/python3", gate.port, 0);
+        let mut python = db.program(&python_with(&["asyncpg", "psycopg"]), gate.port, 0);
         output(
             python
                 .env_remove("PGOPTIONS")

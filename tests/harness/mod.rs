@@ -12,16 +12,12 @@ pub mod pages;
 pub mod poll;
 pub mod ports;
 pub mod processes;
+pub mod programs;
 pub mod redis;
 pub mod relay;
 pub mod released;
 pub mod round_trips;
 pub mod secrets;
+pub mod skips;
 
-/// Says that the calling test, or a part of it, can't run here. `.ci/test` doesn't count it as passed.
-pub fn skip(reason: &str) {
-    let thread = std::thread::current();
-    let line = format!("\nskipped test {}: {reason}\n", thread.name().unwrap_or("?"));
-    // Not `eprintln!`, whose text is shown only for a test that fails.
-    std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
-}
+pub use self::skips::skip;

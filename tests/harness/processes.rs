@@ -5,11 +5,13 @@ use std::fmt::Display;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+use super::programs::installed;
+
 /// A command whose process is killed when the calling thread ends, also if the test program is killed.
 ///
 /// Not with `pre_exec`: it needs a `fork`, which copies the large test program and stalls its other tests.
 pub fn tied_to_thread(program: impl AsRef<OsStr>) -> Command {
-    let mut command = Command::new("/usr/bin/setpriv");
+    let mut command = Command::new(installed("/usr/bin/setpriv"));
     command.args(["--pdeathsig", "KILL"]).arg(program);
     command
 }

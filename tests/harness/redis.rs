@@ -15,6 +15,7 @@ use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
 use crate::harness::poll::wait_for_start;
 use crate::harness::processes::send_signal;
+use crate::harness::programs::has_from_conda;
 
 /// The rules of most tests.
 pub const RULES: &str = r#"
@@ -55,7 +56,7 @@ impl Server {
     }
 
     pub fn at(port: u16, lines: &[&str]) -> Server {
-        Server::of(Path::new(installed("/usr/bin/redis-server")), port, lines)
+        Server::of(Path::new("/usr/bin/redis-server"), port, lines)
     }
 
     /// Starts another program than Debian's Redis.
@@ -68,7 +69,7 @@ impl Server {
             lines.join("\n")
         );
         fs::write(&config, text).unwrap();
-        let child = Command::new(program)
+        let child = Command::new(installed(program.to_str().unwrap()))
             .arg(&config)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -108,14 +109,8 @@ impl Drop for Server {
 /// The program `redis-server` or `valkey-server` that `.ci/setup` has installed from conda-forge. If it is
 /// missing, this says that the test is skipped.
 pub fn newer_server(name: &str) -> Option<PathBuf> {
-    let program = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}/bin/{name}"));
-    if !program.is_file() {
-        super::skip(&format!(
-            "{name} from conda-forge is missing. `.ci/setup` installs it with micromamba"
-        ));
-        return None;
-    }
-    Some(program)
+    let program = format!("{name}/bin/{name}");
+    has_from_conda(&[&program]).then(|| Path::new(env!("CARGO_TARGET_TMPDIR")).join(program))
 }
 
 /// The setup of a gate for Redis.

@@ -6,6 +6,7 @@ use std::io::{BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
+use crate::harness::backends::installed;
 use crate::harness::gate::{self, Conn, OK, RawBackend, Setup, Stub, ask, head, put, read_request};
 
 // ---- unchanged requests and answers
@@ -239,10 +240,10 @@ fn tls_spoken_to_a_port_without_it_is_refused_at_once() {
         conn.reply().is(400, "bad-request");
         conn.is_closed();
     }
-    let curl = std::process::Command::new("/usr/bin/curl")
+    let curl = std::process::Command::new(installed("/usr/bin/curl"))
         .args(["-sk", "-m", "20", &format!("https://127.0.0.1:{}/", gate.port)])
         .output()
-        .expect("can't run curl: `.ci/setup` installs it");
+        .unwrap();
     // With 28, curl would report a timeout.
     assert_eq!(curl.status.code(), Some(35), "{curl:?}");
 }

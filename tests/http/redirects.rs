@@ -11,6 +11,7 @@ use crate::harness::gate::{
     Ask, Conn, Gate, RULE, RawBackend, Reply, Setup, Stub, ask, h2, pattern, program, put, read_head,
     read_rest, rule_with, wait_until, waiting,
 };
+use crate::harness::programs::with_clients;
 
 const NODE: &str = "http://node.test:9864/a/x?secret";
 
@@ -206,7 +207,7 @@ fn curl_under_hold_follows_no_redirect_to_a_data_node() {
             "--",
             "sh",
             "-c",
-            &curl,
+            with_clients(&curl),
         ];
         run(Command::new(program()).args(words)).out
     };

@@ -4,9 +4,10 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::backends::{python, run};
+use crate::harness::backends::{python_with, run};
 use crate::harness::gate::{Gate, Setup, Stub, ask, program, put, start_with};
-use crate::harness::{pages, skip};
+use crate::harness::pages;
+use crate::harness::programs::has_from_conda;
 
 const PASS: &str = "unmatched: { writes: pass }";
 
@@ -26,10 +27,10 @@ fn tables() -> (Stub, Gate) {
 #[test]
 fn seaweedfs_keeps_the_table_of_the_newer_holder() {
     let programs = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    if !programs.join("seaweedfs/bin/weed").exists() {
-        return skip("SeaweedFS is missing. `.ci/setup` installs it with micromamba");
+    if !has_from_conda(&["seaweedfs/bin/weed"]) {
+        return;
     }
-    let mut scenes = Command::new(python());
+    let mut scenes = Command::new(python_with(&["boto3"]));
     scenes.arg("-B").arg(pages::at("tests/lake/second_places.py"));
     let printed = run(scenes
         .env("FENCEGATE_BIN", program())

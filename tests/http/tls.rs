@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use crate::harness::backends::installed;
 use crate::harness::gate::{
     self, Conn, Gate, ListenOn, PATIENCE, Pki, RULE, RawBackend, Reply, Setup, Stub, ask, head, read_head,
     read_rest, rule_with,
@@ -43,7 +44,7 @@ fn send(gate: &Gate, client: &Arc<ClientConfig>, ask: &gate::Ask) -> Reply {
 }
 
 fn curl(gate: &Gate, pki: &Pki, arguments: &[&str]) -> Output {
-    Command::new("curl")
+    Command::new(installed("curl"))
         .args([
             "-sS",
             "--noproxy",
@@ -57,7 +58,7 @@ fn curl(gate: &Gate, pki: &Pki, arguments: &[&str]) -> Output {
         .args(arguments)
         .arg(format!("https://localhost:{}/docs/report", gate.port))
         .output()
-        .expect("can't run curl: `.ci/setup` installs it")
+        .unwrap()
 }
 
 fn text(bytes: &[u8]) -> String {
@@ -101,7 +102,7 @@ fn curl_speaks_both_versions_by_tls_and_a_stale_token_is_refused() {
 fn openssl_agrees_on_a_protocol_and_verifies_the_chain() {
     let pki = Pki::new();
     let (_stub, gate) = in_front(&pki.listener("server"));
-    let output = Command::new("openssl")
+    let output = Command::new(installed("openssl"))
         .args(["s_client", "-connect", &format!("127.0.0.1:{}", gate.port)])
         .args([
             "-CAfile",
@@ -113,7 +114,7 @@ fn openssl_agrees_on_a_protocol_and_verifies_the_chain() {
         .args(["-alpn", "http/1.1,h2"])
         .stdin(std::process::Stdio::null())
         .output()
-        .expect("can't run openssl: `.ci/setup` installs it");
+        .unwrap();
     let printed = text(&output.stdout);
     assert!(printed.contains("ALPN protocol: h2"), "{printed}");
     assert!(printed.contains("Verify return code: 0 (ok)"), "{printed}");
@@ -737,7 +738,7 @@ fn an_expired_certificate_is_a_warning() {
 fn keys_are_read_in_all_three_forms() {
     let pki = Pki::new();
     let openssl = |arguments: &[&str]| {
-        let output = Command::new("openssl")
+        let output = Command::new(installed("openssl"))
             .args(arguments)
             .current_dir(pki.path(""))
             .output()

@@ -11,12 +11,13 @@ use fencegate::config::EtcdTls;
 use regex::Regex;
 use tempfile::TempDir;
 
-use crate::harness::backends::free_port;
+use crate::harness::backends::{free_port, installed};
 use crate::harness::etcd::{Instance, raise, settings, wait_for};
 use crate::harness::gate::{Setup, ask, program};
 use crate::harness::locks::{Consul, Database, Kind, Kubernetes, PASSWORD, Service, oracle_program};
 use crate::harness::poll::wait_for_start;
 use crate::harness::processes::tied_to_thread;
+use crate::harness::programs::with_clients;
 use crate::locks::hold::run;
 
 #[test]
@@ -127,7 +128,7 @@ fn certificates_count_as_for_mysql() {
     let options = &["--ssl-cert=server.pem", "--ssl-key=server.key", "--ssl-ca=ca.pem"];
     let server = Service::oracle_with(options, &files.of_server(), "ALTER USER me REQUIRE X509;\n");
     let Some((mysql, server)) = oracle_program("mysql").zip(server) else {
-        return crate::harness::skip("MySQL is missing: `.ci/setup` installs it with micromamba");
+        return;
     };
     let (folder, port) = (server.folder.path(), server.port);
     let serve = |name: &str| {
@@ -265,6 +266,7 @@ type Outcome = Result<(), String>;
 
 impl Files {
     fn new(rows: &str) -> Files {
+        installed("openssl");
         let (folder, is_short) = (tempfile::tempdir().unwrap(), rows == "short");
         let files = Files { folder, is_short };
         fs::copy(format!("{SOURCES}/make.sh"), files.path("make.sh")).unwrap();
@@ -354,7 +356,7 @@ impl Files {
         let mut command = tied_to_thread("setsid");
         command
             .arg("env")
-            .args(line.split_whitespace())
+            .args(with_clients(line).split_whitespace())
             .current_dir(&self.folder);
         command
     }
@@ -372,6 +374,7 @@ impl Files {
     }
 
     fn serve(&self, line: &str, port: u16) -> Server {
+        installed(line.split(' ').next().unwrap());
         let mut command = self.command(line);
         let mut server = Server(
             command

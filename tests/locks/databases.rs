@@ -4,10 +4,11 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::process::Command;
 
-use crate::harness::backends::free_port;
+use crate::harness::backends::{free_port, python_with};
 use crate::harness::gate::sessions::{database, database_with};
 use crate::harness::gate::{Gate, Pki, program, wait_until};
 use crate::harness::locks::{PASSWORD, Service, postgres_program};
+use crate::harness::programs::with_clients;
 
 #[test]
 fn an_unchanged_psql_writes_under_the_lock_and_a_late_one_does_not() {
@@ -73,7 +74,8 @@ fn unchanged_mysql_clients_write_under_the_lock_with_and_without_tls() {
     for url in [url("mariadb", &plain), url("mysql", &secure) + &tls] {
         assert_only_the_holder_writes(&url, &write);
         assert_prints(
-            hold(35, &url, "/usr/bin/python3 -c \"$0\"").arg(include_str!("pymysql_job.py")),
+            hold(35, &url, &format!("{} -c \"$0\"", python_with(&["pymysql"])))
+                .arg(include_str!("pymysql_job.py")),
             "",
         );
         // The server asks this client to change its plugin, so the login has more packets.
@@ -266,7 +268,7 @@ fn hold_with(options: &[&str], token: u64, url: &str, script: &str) -> Command {
             &format!("DB={url}"),
         ])
         .args(options)
-        .args(["--", "sh", "-c", script])
+        .args(["--", "sh", "-c", with_clients(script)])
         .env("PATH", postgres_program("") + ":/usr/bin:/bin")
         .envs([("PGPASSWORD", PASSWORD), ("MYSQL_PWD", PASSWORD)]);
     command

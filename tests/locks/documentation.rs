@@ -6,11 +6,12 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
-use crate::harness::backends::{ProgramOutput, program, run};
+use crate::harness::backends::{ProgramOutput, program, python_with, run};
 use crate::harness::etcd::{self, Etcd};
 use crate::harness::gate::{self, start_with, wait_until};
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
 use crate::harness::pages::{at, blocks, page, section};
+use crate::harness::programs::with_clients;
 use crate::harness::redis::Server;
 use tempfile::TempDir;
 
@@ -23,7 +24,7 @@ fn shell(folder: &TempDir, script: &str, variables: &[(&str, String)]) -> Progra
     let path = format!("{}:/usr/bin:/bin", folder.path().display());
     let mut shell = program("/bin/sh", folder.path());
     shell
-        .args(["-ec", script])
+        .args(["-ec", with_clients(script)])
         .env("PATH", path)
         .envs(variables.iter().map(|(name, value)| (name, value)));
     run(&mut shell)
@@ -207,7 +208,7 @@ fn zookeeper_gives_no_number_to_a_client_that_gave_up() {
         .text
         .replace("127.0.0.1:2181", &format!("127.0.0.1:{}", zookeeper.port));
     let kazoo = |script: &str| {
-        let mut python = program("/usr/bin/python3", folder.path());
+        let mut python = program(&python_with(&["kazoo"]), folder.path());
         python.args([
             "-uc",
             &format!("{script}\nimport sys\nsys.stdin.read()\nclient.stop()\n"),

@@ -7,10 +7,11 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::harness::backends::free_port;
+use crate::harness::backends::{free_port, installed};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, ask, program, start_with, wait_until};
 use crate::harness::processes::{is_alive, send_signal};
+use crate::harness::programs::with_clients;
 use crate::harness::redis::{self, Client, RULES, Server};
 
 /// The ttl for tests that wait until a lease runs out or is renewed. With a shorter one, a busy machine can delay a
@@ -28,7 +29,7 @@ pub fn hold(lock: &str, options: &[&str], script: &str) -> Command {
         .args(["hold", "--lock", lock])
         .args(options)
         .args(no_via(options))
-        .args(["--", "sh", "-c", script])
+        .args(["--", "sh", "-c", with_clients(script)])
         .stdin(Stdio::null());
     command
 }
@@ -132,7 +133,7 @@ fn it_queues_with_etcdctl_and_gives_up_in_time() {
     let lock = nightly(&etcd);
     let folder = tempfile::tempdir().unwrap();
     let began = folder.path().join("began");
-    let mut other = Command::new("etcdctl")
+    let mut other = Command::new(installed("etcdctl"))
         .env("ETCDCTL_API", "3")
         .args([
             "--endpoints",

@@ -13,6 +13,7 @@ use crate::harness::gate::{Setup, ask, program, wait_until};
 use crate::harness::locks::zookeeper::SMALL_JVM;
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
 use crate::harness::processes::{is_alive, send_signal};
+use crate::harness::programs::with_clients;
 use crate::harness::redis::Server;
 use crate::locks::hold::{LONGER_THAN_SHORT_TTL, SHORT_TTL};
 
@@ -32,7 +33,7 @@ impl Lock {
         command
             .args(["hold", "--lock", &self.url, "--ttl", self.ttl])
             .args(options)
-            .args(["--", "sh", "-c", script])
+            .args(["--", "sh", "-c", with_clients(script)])
             .env("PGPASSWORD", PASSWORD)
             .env("MYSQL_PWD", PASSWORD)
             .stdin(Stdio::null());
@@ -304,7 +305,7 @@ fn zookeeper_gives_locks() {
     let lock = Lock::new(format!("zookeeper://127.0.0.1:{}/jobs/nightly", service.port));
     assert_excludes_and_counts(&lock);
     assert_late_write_is_refused(&lock, "integer");
-    let mut curator = Command::new("java");
+    let mut curator = Command::new(installed("java"));
     curator
         .args(SMALL_JVM)
         .args(["-cp", installed("/usr/share/java/curator-recipes.jar")])

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use etcd_client::{Txn, TxnOp};
 
+use crate::harness::backends::installed;
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::{
     Conn, Gate, RULE, Reply, Setup, Stub, ask, fences, is_long_run, program, start_with, wait_until,
@@ -409,7 +410,7 @@ fn wait_for_service(gate: &Gate, is_up: bool) {
 /// Waits until etcd has exactly one watch.
 fn wait_for_watch(etcd: &Etcd) {
     let metrics = || {
-        Command::new("curl")
+        Command::new(installed("curl"))
             .arg(etcd.endpoint(0) + "/metrics")
             .output()
             .unwrap()

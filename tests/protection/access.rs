@@ -1,9 +1,6 @@
 //! Through `init`'s set-up, nobody gets more than at the store, and the holder gets no less. The scripts have the steps.
 
-use std::path::Path;
-
-use super::on_several_hosts;
-use crate::harness::skip;
+use super::{on_several_hosts, with_programs};
 
 #[test]
 fn nobody_gains_anything_at_minio() {
@@ -56,11 +53,5 @@ fn only_the_holder_changes_and_removes_its_bucket() {
 }
 
 fn with_minio(script: &str, scene: &str) {
-    match Path::new(env!("CARGO_TARGET_TMPDIR"))
-        .join("minio-server/bin/minio")
-        .exists()
-    {
-        true => on_several_hosts(script, scene),
-        false => skip("MinIO is missing. `.ci/setup` installs it with micromamba"),
-    }
+    with_programs(&["minio-server/bin/minio"], script, scene);
 }

@@ -1,19 +1,10 @@
 //! A store that the job's own client can write to is found open. `direct.py` has the steps.
 
-use std::path::Path;
-
-use super::on_several_hosts;
-use crate::harness::skip;
+use super::{on_several_hosts, with_programs};
 
 #[test]
 fn garage_is_found_open_without_its_region() {
-    match Path::new(env!("CARGO_TARGET_TMPDIR"))
-        .join("garage/bin/garage")
-        .exists()
-    {
-        true => on_several_hosts("direct.py", "garage"),
-        false => skip("Garage is missing. `.ci/setup` installs it with micromamba"),
-    }
+    with_programs(&["garage/bin/garage"], "direct.py", "garage");
 }
 
 #[test]

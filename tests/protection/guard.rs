@@ -4,7 +4,9 @@ use std::process::Command;
 
 use super::on_several_hosts;
 use crate::harness::backends::{python, run};
-use crate::harness::{gate, pages, skip};
+use crate::harness::locks::oracle_program;
+use crate::harness::skips::assert_passed_or_skipped;
+use crate::harness::{gate, pages};
 
 #[test]
 fn postgres_refuses_a_change_without_its_lock() {
@@ -19,7 +21,9 @@ fn mariadb_refuses_a_change_without_its_lock() {
 #[test]
 #[ignore = "repeats the scenes of MariaDB with a slower server"]
 fn mysql_refuses_a_change_without_its_lock() {
-    run_scenes("mysql");
+    if oracle_program("mysqld").is_some() {
+        run_scenes("mysql");
+    }
 }
 
 #[test]
@@ -49,8 +53,5 @@ fn run_scenes(store: &str) {
         .arg(store)
         .env("FENCEGATE_BIN", gate::program())
         .env("POOLS_PROGRAMS", env!("CARGO_TARGET_TMPDIR")));
-    match output.code {
-        Some(77) => skip(output.out.trim()),
-        _ => _ = output.is_fine(),
-    }
+    assert_passed_or_skipped(&output);
 }

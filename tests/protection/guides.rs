@@ -1,9 +1,7 @@
 //! The commands of the README and the guides, as they are written there. `guides.py` has the steps.
 
-use std::path::Path;
-
-use super::on_several_hosts;
-use crate::harness::skip;
+use super::with_programs;
+use crate::harness::backends::installed;
 
 #[test]
 fn the_readme_protects_a_first_job() {
@@ -22,7 +20,8 @@ fn a_cron_job_on_two_hosts_runs_once_and_its_late_write_is_kept_out() {
 
 #[test]
 fn a_service_pays_with_a_token_and_reads_without_one() {
-    follow("pools", &["pools-python/installed"]);
+    installed(concat!(env!("CARGO_TARGET_TMPDIR"), "/pools-python/installed"));
+    follow("pools", &[]);
 }
 
 #[test]
@@ -50,12 +49,8 @@ fn the_runbook_lets_jobs_write_again_after_a_restore_of_etcd() {
     follow("restored_lock_service", &[]);
 }
 
-fn follow(scene: &str, needed: &[&str]) {
-    let installed = Path::new(env!("CARGO_TARGET_TMPDIR"));
-    match needed.iter().find(|file| !installed.join(file).exists()) {
-        Some(file) => skip(&format!("{file} is missing. `.ci/setup` installs it")),
-        None => on_several_hosts("guides.py", scene),
-    }
+fn follow(scene: &str, from_conda: &[&str]) {
+    with_programs(from_conda, "guides.py", scene);
 }
 
 const MINIO: &str = "minio-client/bin/mc";

@@ -20,9 +20,11 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::harness::backends::{ACCESS_KEY, ProgramOutput, SECRET_KEY, program, run};
+use crate::harness::backends::{ACCESS_KEY, ProgramOutput, SECRET_KEY, installed, program, python_with, run};
 use crate::harness::locks::PASSWORD;
-use crate::harness::{gate, pages, redis, skip};
+use crate::harness::programs::{has_from_conda, with_clients};
+use crate::harness::skips::assert_passed_or_skipped;
+use crate::harness::{gate, pages, redis};
 
 /// A job's lock service and its environment.
 struct Job {
@@ -61,7 +63,7 @@ impl Job {
     fn hold(&self, words: &str, script: &str) -> ProgramOutput {
         run(self
             .command(&format!("hold {} {words} -- sh -c", self.lock()))
-            .arg(script))
+            .arg(with_clients(script)))
     }
 
     fn verify(&self, words: &str) -> Verified {
@@ -115,27 +117,38 @@ fn orders(port: u16) -> String {
 
 /// A scene that needs these programs from conda-forge.
 fn with_programs(programs: &[&str], script: &str, scene: &str) {
-    let folder = std::path::Path::new(env!("CARGO_TARGET_TMPDIR"));
-    match programs
-        .iter()
-        .find(|name| !folder.join(name).join("bin").exists())
-    {
-        Some(name) => skip(&format!(
-            "{name} is missing. `.ci/setup` installs it with micromamba"
-        )),
-        None => on_several_hosts(script, scene),
+    if has_from_conda(programs) {
+        on_several_hosts(script, scene);
     }
 }
 
 fn on_several_hosts(script: &str, scene: &str) {
-    let output = run(Command::new("python3")
+    for program in OF_SCENES {
+        installed(program);
+    }
+    let python = python_with(&["boto3", "psycopg", "psycopg2", "pymysql", "redis"]);
+    let output = run(Command::new(python)
         .arg("-B")
         .arg(pages::at("tests/protection").join(script))
         .args([scene, env!("CARGO_TARGET_TMPDIR")])
         .arg(gate::program())
         .env("PYTHONPATH", pages::at("tests/chaos")));
-    match output.code {
-        Some(77) => skip(output.out.trim()),
-        _ => _ = output.is_fine(),
-    }
+    assert_passed_or_skipped(&output);
 }
+
+/// The scenes start their programs from shell scripts, so each scene asks for the programs of all.
+const OF_SCENES: [&str; 13] = [
+    "/usr/bin/curl",
+    "/usr/bin/etcd",
+    "/usr/bin/etcdctl",
+    "/usr/bin/jq",
+    "/usr/bin/mariadb-dump",
+    "/usr/bin/openssl",
+    "/usr/bin/rclone",
+    "/usr/bin/redis-server",
+    "/usr/lib/nginx/modules/ngx_http_dav_ext_module.so",
+    "/usr/lib/postgresql",
+    "/usr/sbin/apache2",
+    "/usr/sbin/mariadbd",
+    "/usr/sbin/pgbouncer",
+];

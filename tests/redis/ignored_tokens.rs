@@ -87,7 +87,9 @@ fn redis_py_reports_a_misspelt_name() {
         gate.port
     );
     let folder = tempfile::tempdir().unwrap();
-    let said = backends::run(backends::program(&backends::python(), folder.path()).args(["-c", &script]));
+    let said = backends::run(
+        backends::program(&backends::python_with(&["redis"]), folder.path()).args(["-c", &script]),
+    );
     says(&said.out, &["FENCED malformed token"]);
     assert_eq!(server.client().ask("DBSIZE"), ":0");
 }

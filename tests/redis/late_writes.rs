@@ -759,7 +759,7 @@ fn redis_py_tells_its_token_and_sees_the_refusal() {
     let (_server, gate) = start();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/redis_py.py");
     let folder = tempfile::tempdir().unwrap();
-    let mut command = backends::program(&backends::python(), folder.path());
+    let mut command = backends::program(&backends::python_with(&["redis"]), folder.path());
     command.arg(script).arg(gate.port.to_string());
     let said = backends::run(&mut command);
     said.is_fine();

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use crate::harness::backends::python_with;
 use crate::harness::gate::{Gate, fences};
 use crate::harness::redis::{Client, Server, says, setup, start_with, until};
 
@@ -209,7 +210,13 @@ except redis.ResponseError as error:
     print(error)
 ";
     let mut python = Command::new("timeout");
-    python.args(["300", "/usr/bin/python3", "-c", program, &gate.port.to_string()]);
+    python.args([
+        "300",
+        &python_with(&["redis"]),
+        "-c",
+        program,
+        &gate.port.to_string(),
+    ]);
     says(
         &format!("{:?}", python.output().unwrap()),
         &["FENCED wrong lock resource=table/b"],

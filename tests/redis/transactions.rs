@@ -276,7 +276,7 @@ fn threads_share_a_client_of_redis_py() {
     let (_server, gate) = start();
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/redis_py_threads.py");
     let folder = tempfile::tempdir().unwrap();
-    let mut command = backends::program(&backends::python(), folder.path());
+    let mut command = backends::program(&backends::python_with(&["redis"]), folder.path());
     let said = backends::run(command.arg(script).arg(gate.port.to_string()));
     said.is_fine();
     assert_eq!(said.out.trim(), "fine");

@@ -3,10 +3,8 @@
 use std::process::Command;
 
 use crate::harness::backends::{python, run};
-use crate::harness::{gate, pages, skip};
-
-/// The exit code if a program is missing, or the machine allows no namespaces.
-const SKIPPED: i32 = 77;
+use crate::harness::skips::assert_passed_or_skipped;
+use crate::harness::{gate, pages};
 
 fn script(file: &str) -> Command {
     let mut script = Command::new(python());
@@ -20,10 +18,7 @@ fn three_active_gates_let_no_late_write_through_while_things_go_wrong() {
     let printed = run(script("tests/chaos/run.py")
         .args(["10", "--no-old", "--seed", &seed])
         .env("FENCEGATE", gate::program()));
-    if printed.code == Some(SKIPPED) {
-        return skip(printed.out.trim());
-    }
-    assert_eq!(printed.code, Some(0), "{}{}", printed.out, printed.err);
+    assert_passed_or_skipped(&printed);
 }
 
 #[test]

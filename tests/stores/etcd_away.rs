@@ -3,7 +3,9 @@
 use std::process::Command;
 use std::time::Duration;
 
+use crate::harness::backends::run;
 use crate::harness::etcd::{Etcd, Instance, brief, raise, wait_for};
+use crate::harness::skips::assert_passed_in_child;
 
 /// The test adds up the processor time of all threads with a certain name. Other tests also have such
 /// threads, so this test runs again in a process of its own.
@@ -13,10 +15,7 @@ fn an_etcd_that_is_away_costs_next_to_nothing() {
     if std::env::var_os(ALONE).is_none() {
         let name = "stores::etcd_away::an_etcd_that_is_away_costs_next_to_nothing";
         let mut alone = Command::new(std::env::current_exe().unwrap());
-        let ended = alone.args([name, "--exact"]).env(ALONE, "1").output().unwrap();
-        let said = String::from_utf8_lossy(&ended.stdout);
-        assert!(said.contains(" 1 passed"), "{said}");
-        return;
+        return assert_passed_in_child(&run(alone.args([name, "--exact"]).env(ALONE, "1")));
     }
     let mut etcd = Etcd::one();
     let (mut instance, owner) = Instance::owning(brief(etcd.endpoints()));

@@ -9,7 +9,7 @@ use etcd_client::{
 };
 use serde_json::Value;
 
-use crate::harness::backends::free_port;
+use crate::harness::backends::{free_port, installed};
 use crate::harness::etcd::{self, Etcd, Forwarder, Mode};
 use crate::harness::gate::{Conn, Gate, Pki, Setup, Stub, ask, program, put, wait_until};
 use crate::harness::pages;
@@ -256,7 +256,7 @@ fn the_documented_haproxy_avoids_a_gate_without_etcd_and_falls_back_if_all_are()
     text +=
         &format!("\nlisten stats\n mode http\n bind 127.0.0.1:{stats}\n stats uri /\nglobal\n maxconn 64\n");
     std::fs::write(etcd.path("haproxy.cfg"), text).unwrap();
-    let mut command = tied_to_thread("/usr/sbin/haproxy");
+    let mut command = tied_to_thread(installed("/usr/sbin/haproxy"));
     let _haproxy = Server::start(command.args(["-db", "-f"]).arg(etcd.path("haproxy.cfg")), stats);
     let wait_for = |states: [&str; 2]| {
         wait_until("HAProxy's view", || {

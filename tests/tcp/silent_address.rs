@@ -5,6 +5,7 @@ use std::process::Command;
 
 use crate::harness::backends::{Namespace, run};
 use crate::harness::gate::{ListenOn, Setup, Stub, program, put};
+use crate::harness::programs::with_clients;
 
 /// Gives the name `store.test` three addresses. Only the last one answers, and it is returned.
 fn silence_all_but_the_last(namespace: &Namespace) -> String {
@@ -50,7 +51,13 @@ fn hold_reaches_the_gate() {
             "--via",
             &format!("URL={url}"),
         ]);
-        run(hold.args(["--", "sh", "-c", "curl -sf --noproxy '*' -X PUT -d x $URL"])).is_fine();
+        run(hold.args([
+            "--",
+            "sh",
+            "-c",
+            with_clients("curl -sf --noproxy '*' -X PUT -d x $URL"),
+        ]))
+        .is_fine();
         assert_eq!(stub.tokens(), [7]);
     });
 }

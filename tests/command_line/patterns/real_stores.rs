@@ -2,12 +2,12 @@
 
 use std::process::Command;
 
-use crate::harness::backends::Nginx;
+use crate::harness::backends::{Nginx, installed};
 use crate::harness::gate::Setup;
 use crate::harness::redis::{says, setup, start_with};
 
 fn output(program: &str, arguments: &[&str]) -> String {
-    let output = Command::new(program).args(arguments).output().unwrap();
+    let output = Command::new(installed(program)).args(arguments).output().unwrap();
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 

@@ -11,7 +11,6 @@ use crate::databases::database::{BLOCKED, Database, fails, output, raise};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, ask, fences, wait_until};
 use crate::harness::locks::{PASSWORD, Service, oracle_program};
-use crate::harness::skip;
 
 #[test]
 fn remote_commit_that_the_gate_cancels_stays_in_doubt() {
@@ -165,7 +164,7 @@ fn the_time_or_proof_covers_ends_the_wait() {
 #[test]
 fn mysql_with_federated_waits_after_a_cancel_and_after_a_crash() {
     let Some((_server, db)) = with_federated() else {
-        return skip("Oracle's MySQL is missing: `.ci/setup` installs it");
+        return;
     };
     assert_hands_over(&db, db.setup("").upstream("proof_covers: [federated]"));
     let mut gate = with_user(db.setup("")).start(db.port);

@@ -1,7 +1,7 @@
 //! Real stores and real client programs. Each server gets its own folder and port. Each client program runs
 //! with a time limit.
 //!
-//! A test fails if a program that it needs is not installed. `.ci/setup` installs all of them.
+//! A test is skipped if a program that it needs is not installed. `.ci/setup` installs all of them.
 
 mod apache;
 mod namespace;
@@ -16,16 +16,7 @@ pub use self::namespace::Namespace;
 pub use self::nginx::Nginx;
 pub use self::s3::{ACCESS_KEY, S3, SECRET_KEY};
 pub use super::ports::free_port;
-
-/// Returns the path, and fails if there is no file.
-#[track_caller]
-pub fn installed(path: &str) -> &str {
-    assert!(
-        Path::new(path).exists(),
-        "{path} is missing: `.ci/setup` installs what the tests need"
-    );
-    path
-}
+pub use super::programs::{installed, python, python_with};
 
 /// A command that is killed after five minutes. Its environment has no settings of the user.
 #[track_caller]
@@ -80,9 +71,4 @@ pub fn run(command: &mut Command) -> ProgramOutput {
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
         err: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
-}
-
-/// The Python that has boto3 and requests. Set `FENCEGATE_PYTHON` to test with other versions of them.
-pub fn python() -> String {
-    std::env::var("FENCEGATE_PYTHON").unwrap_or_else(|_| "/usr/bin/python3".into())
 }

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use super::{installed, run};
+use crate::harness::skips::assert_passed_in_child;
 
 const INSIDE: &str = "FENCEGATE_TEST_NAMESPACE";
 
@@ -29,11 +30,11 @@ impl Namespace {
         let thread = std::thread::current();
         let name = thread.name().expect("a test's thread has the name of the test");
         let again = [name, "--exact", "--nocapture", "--include-ignored"];
-        let output = run(unshare()
+        let child = run(unshare()
             .arg(std::env::current_exe().unwrap())
             .args(again)
             .env(INSIDE, "1"));
-        assert!(output.is_fine().out.contains("1 passed"), "{output:?}");
+        assert_passed_in_child(&child);
     }
 
     /// Drops all packets that fit this condition of nftables, on their arrival.

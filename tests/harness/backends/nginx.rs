@@ -30,6 +30,7 @@ impl Nginx {
 
     /// Starts nginx with more lines in its `server` block.
     pub fn with(lines: &str) -> Nginx {
+        installed(MODULE);
         let folder = tempfile::tempdir().unwrap();
         let port = free_port();
         fs::create_dir(folder.path().join("www")).unwrap();

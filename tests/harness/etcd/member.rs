@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 
 use super::peers::Peers;
 use super::{PATIENCE, wait_for};
-use crate::harness::backends::free_port;
+use crate::harness::backends::{free_port, installed};
 use crate::harness::processes::{send_signal, tied_to_thread};
 
 /// The options of a cluster.
@@ -181,7 +181,7 @@ impl Etcd {
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(log);
-        self.members[n].child = Some(command.spawn().expect("can't run etcd: `.ci/setup` installs it"));
+        self.members[n].child = Some(command.spawn().unwrap());
     }
 
     pub fn program(&self) -> PathBuf {
@@ -476,6 +476,6 @@ impl Control {
 fn binary(name: &str) -> PathBuf {
     match std::env::var_os("FENCEGATE_ETCD") {
         Some(etcd) => Path::new(&etcd).with_file_name(name),
-        None => PathBuf::from(name),
+        None => PathBuf::from(installed(name)),
     }
 }

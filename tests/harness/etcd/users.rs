@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use etcd_client::Permission;
 
 use super::{Etcd, Setup};
+use crate::harness::programs::with_clients;
 
 /// The password of `root`, and of the user `job`, who may use only the keys that begin with `job` or `locks/`.
 pub const PASSWORD: &str = "pâss wörd:1";
@@ -16,7 +17,7 @@ impl Setup {
         let script =
             "openssl ecparam -name prime256v1 -genkey -noout -out key && openssl ec -in key -pubout -out pub";
         let made = Command::new("sh")
-            .args(["-c", script])
+            .args(["-c", with_clients(script)])
             .current_dir(keys)
             .output()
             .unwrap();

@@ -7,6 +7,7 @@ use super::{Service, folder};
 use crate::harness::backends::free_port;
 use crate::harness::gate::{Ask, ask};
 use crate::harness::poll::wait_for_start;
+use crate::harness::skips::skip_without_conda;
 
 /// A running Consul.
 pub struct Consul {
@@ -50,7 +51,7 @@ impl Consul {
             .map(|folder| folder.join("consul"))
             .find(|program| program.is_file());
         if found.is_none() {
-            crate::harness::skip("Consul is missing: `.ci/setup` installs it with micromamba");
+            skip_without_conda("consul");
         }
         found
     }

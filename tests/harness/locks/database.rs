@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::{PASSWORD, Service, as_nobody, folder, postgres_program, ran};
-use crate::harness::backends::free_port;
+use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::{Pki, wait_until};
 use crate::harness::poll::wait_for_start;
+use crate::harness::programs::has_from_conda;
 
 /// A server with a user `me` and a database `app`.
 pub struct Database {
@@ -146,7 +147,7 @@ impl Database {
         let port = self.port().to_string();
         let mut client = match self.kind {
             Kind::Postgres => Command::new(postgres_program("psql")),
-            Kind::Mysql => Command::new("mariadb"),
+            Kind::Mysql => Command::new(installed("mariadb")),
         };
         match self.kind {
             Kind::Postgres => client.args(["-XAtq", "-h", "127.0.0.1", "-p", &port, "-U", user, "-d", "app"]),
@@ -264,9 +265,7 @@ fn admin() -> String {
 }
 
 fn from_conda(package: &str) -> Option<PathBuf> {
-    Path::new(env!("CARGO_TARGET_TMPDIR"))
-        .join(package)
-        .join("bin")
-        .canonicalize()
-        .ok()
+    let programs = format!("{package}/bin");
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(&programs);
+    has_from_conda(&[&programs]).then(|| path.canonicalize().unwrap())
 }

@@ -16,6 +16,7 @@ use crate::harness::etcd::{Etcd, wait_for};
 use crate::harness::gate::{Conn, Pki, Reply, ask};
 use crate::harness::poll::{START_MAX, poll};
 use crate::harness::processes::{send_signal, tied_to_thread};
+use crate::harness::skips::skip_without_conda;
 
 /// A running API server. All Leases of these functions are in the namespace `default`.
 ///
@@ -92,9 +93,7 @@ impl Kubernetes {
             .map(|folder: PathBuf| folder.join(name))
             .find(|program| program.is_file());
         if found.is_none() {
-            crate::harness::skip(&format!(
-                "{name} is missing: `.ci/setup` installs it with micromamba"
-            ));
+            skip_without_conda(name);
         }
         found
     }

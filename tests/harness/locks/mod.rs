@@ -236,6 +236,8 @@ fn copy_template(template: &OnceLock<TempDir>, init: impl FnOnce(&TempDir), data
 }
 
 fn init_mariadb(folder: &TempDir) {
+    // Most tests also use the client.
+    installed("mariadb");
     let path = folder.path().display();
     ran(as_nobody("/usr/bin/mariadb-install-db")
         .args(["--no-defaults", "--skip-test-db", "--debug-no-sync", SMALL_LOG])
@@ -275,10 +277,10 @@ fn init_postgres(folder: &TempDir) {
 
 /// The path of a program of the newest installed PostgreSQL.
 pub fn postgres_program(name: &str) -> String {
-    let versions =
-        fs::read_dir("/usr/lib/postgresql").expect("PostgreSQL is missing: `.ci/setup` installs it");
+    let versions = fs::read_dir(installed("/usr/lib/postgresql")).unwrap();
     let newest: Option<PathBuf> = versions.map(|entry| entry.unwrap().path()).max();
-    newest.unwrap().join("bin").join(name).display().to_string()
+    let program = newest.unwrap_or_default().join("bin").join(name);
+    installed(program.to_str().unwrap()).into()
 }
 
 /// A temporary folder that the servers may write to.
@@ -294,7 +296,7 @@ fn folder() -> TempDir {
 /// A command that doesn't run as root: databases refuse that.
 fn as_nobody(program: &str) -> Command {
     // `CommandExt::uid` needs a `fork`, which copies the large test program.
-    let mut command = Command::new("/usr/bin/setpriv");
+    let mut command = Command::new(installed("/usr/bin/setpriv"));
     if is_root() {
         command.args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")]);
         command.arg("--clear-groups");

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use super::{PASSWORD, Service, as_nobody, copy_for_server, copy_template, folder, ran};
 use crate::harness::backends::free_port;
+use crate::harness::programs::has_from_conda;
 
 impl Service {
     /// Like [`Service::mariadb_with`]. `None` if Oracle's MySQL is not installed.
@@ -52,8 +53,11 @@ impl Service {
     }
 }
 
-/// The path of a program of Oracle's MySQL, if it is installed.
+/// The path of a program of Oracle's MySQL, if it is installed. If not, this says that the test is skipped.
 pub fn oracle_program(name: &str) -> Option<String> {
+    if !has_from_conda(&[&format!("mysql-server/bin/{name}")]) {
+        return None;
+    }
     let programs = Path::new(env!("CARGO_TARGET_TMPDIR")).join("mysql-server/bin");
-    Some(programs.join(name).canonicalize().ok()?.display().to_string())
+    Some(programs.join(name).canonicalize().unwrap().display().to_string())
 }

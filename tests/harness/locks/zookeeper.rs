@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use super::{Service, as_nobody, folder};
-use crate::harness::backends::{free_port, installed};
+use crate::harness::backends::{free_port, installed, python_with};
 use crate::harness::etcd::{Forwarder, Mode, wait_for};
 use crate::harness::poll::{START_MAX, poll};
 use crate::harness::ports::incoming;
@@ -171,7 +171,7 @@ pub struct ZookeeperClient(Child, BufReader<ChildStdout>);
 impl ZookeeperClient {
     /// A line is a Python expression: see `kazoo_client.py`.
     pub fn kazoo(hosts: &str) -> ZookeeperClient {
-        let mut python = Command::new(installed("/usr/bin/python3"));
+        let mut python = Command::new(python_with(&["kazoo"]));
         ZookeeperClient::start(python.args(["-uc", include_str!("kazoo_client.py"), hosts]))
     }
 
@@ -183,7 +183,7 @@ impl ZookeeperClient {
             installed("/usr/share/java/zookeeper-recipes-election.jar"),
         ];
         let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/harness/locks/Recipes.java");
-        let mut java = Command::new("java");
+        let mut java = Command::new(installed("java"));
         java.stderr(Stdio::null())
             .args(SMALL_JVM)
             .args(["-cp", &jars.join(":"), source, hosts]);

@@ -13,6 +13,7 @@ use crate::harness::gate::sessions::{Backend, FIXED, Manners, cluster, open, tcp
 use crate::harness::gate::{Gate, program, rule_with, wait_until};
 use crate::harness::ports::free_port;
 use crate::harness::processes::{is_stopped, send_signal};
+use crate::harness::programs::with_clients;
 
 /// `hold` with a shell script as its job, in which `job WAY PORT` runs `job.py`.
 fn hold(token: u64, catch: &str, script: &str) -> Command {
@@ -25,9 +26,9 @@ fn under(lock: &str, ttl: &str, catch: &str, script: &str) -> Command {
         .args([
             "hold", "--ttl", ttl, "--lock", lock, "--catch", catch, "--", "sh", "-ec",
         ])
-        .arg(format!(
+        .arg(with_clients(&format!(
             "job() {{ timeout 60 python3 -c \"$JOB\" \"$@\"; }}; {script}"
-        ))
+        )))
         .env_clear()
         .envs([("PATH", "/usr/bin:/bin"), ("JOB", include_str!("job.py"))]);
     command
@@ -148,7 +149,8 @@ fn a_failed_node_is_left_to_the_client_but_a_newer_holder_fails_the_job() {
     });
     let (gate, catch) = gate_for(&[node.port, resetting.port, down]);
     let old = std::thread::scope(|scope| {
-        let old = scope.spawn(|| run(&mut hold(1, &catch, &format!("job until_reset {}", node.port))));
+        let mut old = hold(1, &catch, &format!("job until_reset {}", node.port));
+        let old = scope.spawn(move || run(&mut old));
         node.wait_for(0, b"until_reset");
         gate.raise("cluster", 2);
         old.join().unwrap()

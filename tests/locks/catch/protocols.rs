@@ -4,7 +4,7 @@ use super::{assert_ends, hold, run};
 use crate::harness::gate::sessions::database;
 use crate::harness::gate::{Front, RULE, RawBackend, Setup};
 use crate::harness::locks::{PASSWORD, Service, oracle_program, postgres_program};
-use crate::harness::{redis, skip};
+use crate::harness::redis;
 
 #[test]
 fn http_gets_the_token_and_keeps_its_host() {
@@ -78,12 +78,9 @@ fn mariadb_admin_drops_and_creates_the_database_of_the_url() {
 
 #[test]
 fn oracles_mysql_drops_and_creates_the_database_of_the_url() {
-    match Service::oracle_with(&[], &[], STRANGER) {
-        Some(server) => drops_and_creates(
-            &server,
-            ["mysql", "mysqladmin"].map(|name| oracle_program(name).unwrap()),
-        ),
-        None => skip("Oracle's MySQL is missing. `.ci/setup` installs it with micromamba"),
+    if let Some(server) = Service::oracle_with(&[], &[], STRANGER) {
+        let clients = ["mysql", "mysqladmin"].map(|name| oracle_program(name).unwrap());
+        drops_and_creates(&server, clients);
     }
 }
 

@@ -5,14 +5,17 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
 use super::{assert_ends, echo, gate_for, run, sessions};
+use crate::harness::backends::installed;
 use crate::harness::gate::{RULE, Setup, program, start_with};
+use crate::harness::programs::with_clients;
 use crate::harness::skip;
 
 const SERVICE: &str = "SystemCallFilter=@system-service";
 const FAMILIES: &str = "RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX";
 
 fn in_unit(settings: &[&str], way: &str, script: &str) -> Command {
-    let mut command = Command::new("/usr/bin/python3");
+    let script = with_clients(script);
+    let mut command = Command::new(installed("/usr/bin/python3"));
     command
         .args(["-c", include_str!("unit.py")])
         .args(settings)

@@ -17,6 +17,7 @@ use tempfile::NamedTempFile;
 use crate::harness::etcd::wait_for;
 use crate::harness::gate::program;
 use crate::harness::processes::send_signal;
+use crate::harness::programs::with_clients;
 
 /// `hold --follow` with `$V` for the gate. Its job is a shell script, which first prints its local port.
 struct Follower {
@@ -35,6 +36,7 @@ impl Follower {
     }
 
     fn with_grace(grace: &str, url: &str, identity: &str, gate: &str, script: &str) -> Follower {
+        let script = with_clients(script);
         let log = NamedTempFile::new().unwrap();
         let mut child = Command::new(program())
             .args(["hold", "--follow", url, "--identity", identity, "--grace", grace])

@@ -6,7 +6,7 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use tempfile::NamedTempFile;
 
-use crate::harness::backends::installed;
+use crate::harness::backends::python_with;
 use crate::harness::etcd::{Forwarder, Mode, wait_for};
 use crate::harness::gate::{Gate, RULE, Setup, Stub, fences, program, start_with};
 use crate::harness::processes::{send_signal, try_signal};
@@ -44,7 +44,8 @@ impl Scene {
         );
         let (stub, gate) = start_with(Setup::rules(RULE).top(&locks));
         let script = include_str!("../../harness/locks/contender.py");
-        let contender = [installed("/usr/bin/python3"), "-c", script, kind];
+        let python = python_with(&["kazoo"]);
+        let contender = [&python, "-c", script, kind];
         Scene {
             scheme,
             own_wire: Forwarder::before(port),

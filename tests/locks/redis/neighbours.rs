@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::{Job, assert_ends, assert_guards, gate, hold, write};
-use crate::harness::backends::python;
+use crate::harness::backends::python_with;
 use crate::harness::gate::wait_until;
 use crate::harness::redis::Server;
 
@@ -15,7 +15,7 @@ fn a_lock_of_another_library_is_busy_and_has_no_number() {
     let redis_py = |name: &str| {
         let script =
             format!("import redis; exit(not redis.from_url('{url}').lock('{name}').acquire(blocking=False))");
-        Command::new(python())
+        Command::new(python_with(&["redis"]))
             .args(["-c", &script])
             .status()
             .unwrap()

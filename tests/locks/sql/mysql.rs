@@ -6,7 +6,6 @@ use std::os::unix::fs::PermissionsExt;
 use super::{Hold, Running, assert_outlasts_limits, original, url, waiting};
 use crate::harness::gate::{Pki, wait_until};
 use crate::harness::locks::{Database, PASSWORD};
-use crate::harness::skip;
 
 #[test]
 fn mariadb_takes_the_urls_of_applications_and_no_setting_ends_a_hold() {
@@ -26,7 +25,7 @@ fn mariadb_takes_the_urls_of_applications_and_no_setting_ends_a_hold() {
 #[ignore = "needs Oracle's MySQL"]
 fn mysql_takes_the_urls_of_applications_and_no_setting_ends_a_hold() {
     let Some(database) = Database::mysql_from_conda() else {
-        return skip("run: micromamba create -p target/tmp/mysql-server -c conda-forge mysql-server");
+        return;
     };
     assert_urls_name_the_same_lock(&database);
     assert_knows_other_programs(&database);

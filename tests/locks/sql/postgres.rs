@@ -7,7 +7,6 @@ use std::time::Duration;
 use super::{Hold, Running, assert_outlasts_limits, assert_works_from_afar, original, url, waiting};
 use crate::harness::gate::{Pki, RULE, Setup, ask, start_with, wait_until};
 use crate::harness::locks::{Database, Kind, PASSWORD};
-use crate::harness::skip;
 
 #[test]
 fn urls_of_applications_name_the_same_lock() {
@@ -164,9 +163,8 @@ fn no_setting_of_the_server_ends_a_hold() {
 #[test]
 #[ignore = "needs PostgreSQL 17 or newer"]
 fn transaction_timeout_does_not_end_a_hold() {
-    match Database::postgres_from_conda() {
-        Some(database) => assert_withstands_settings(&database, "transaction_timeout=1000"),
-        None => skip("run: micromamba create -p target/tmp/postgresql -c conda-forge postgresql"),
+    if let Some(database) = Database::postgres_from_conda() {
+        assert_withstands_settings(&database, "transaction_timeout=1000");
     }
 }
 

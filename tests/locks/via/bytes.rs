@@ -9,6 +9,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use super::{assert_ends, hold, run};
+use crate::harness::backends::installed;
 use crate::harness::gate::{RULE, Setup, program, start_with, wait_until};
 use crate::harness::ports::free_port;
 
@@ -49,7 +50,10 @@ signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
 threading.Thread(target=wait).start()
 ctypes.CDLL(None).pthread_exit(None)";
     let folder = tempfile::tempdir().unwrap();
-    assert_gets_term(folder.path(), &["/usr/bin/python3", "-c", script].map(OsStr::new));
+    assert_gets_term(
+        folder.path(),
+        &[installed("/usr/bin/python3"), "-c", script].map(OsStr::new),
+    );
 }
 
 #[test]

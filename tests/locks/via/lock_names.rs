@@ -6,6 +6,7 @@ use super::{assert_ends, run};
 use crate::harness::gate::sessions::{BY_PREFACE, Backend, Manners, tcp};
 use crate::harness::gate::{Front, Gate, Setup, fences, program};
 use crate::harness::locks::{PASSWORD, Service, postgres_program};
+use crate::harness::programs::with_clients;
 use crate::harness::redis;
 
 const LOCKS: &str = r#"locks: [{ name: tables, lock: "tables/{table}", resource: "table/{table}" }]"#;
@@ -23,7 +24,14 @@ fn hold(locks: &[(&str, u64)], url: &str, script: &str) -> (i32, String) {
         ]);
     }
     let script = format!("PORT=${{V##*:}}; PORT=${{PORT%%/*}}; {script}");
-    command.args(["--via", &format!("V={url}"), "--", "sh", "-c", &script]);
+    command.args([
+        "--via",
+        &format!("V={url}"),
+        "--",
+        "sh",
+        "-c",
+        with_clients(&script),
+    ]);
     run(command.env_clear().envs([
         ("PATH", "/usr/bin:/bin"),
         ("PGPASSWORD", PASSWORD),

@@ -13,13 +13,21 @@ use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
 use crate::harness::gate::program;
+use crate::harness::programs::with_clients;
 
 /// `hold` with this token, with `$V` for the gate, and with a shell script as its job.
 fn hold(token: u64, url: &str, script: &str) -> Command {
     let mut command = Command::new(program());
     command
         .args(["hold", "--ttl", "10m", "--lock", &format!("exec:echo {token}")])
-        .args(["--via", &format!("V={url}"), "--", "sh", "-c", script])
+        .args([
+            "--via",
+            &format!("V={url}"),
+            "--",
+            "sh",
+            "-c",
+            with_clients(script),
+        ])
         .env_clear()
         .env("PATH", "/usr/bin:/bin");
     command

@@ -1,6 +1,7 @@
 //! Redis through the local ports.
 
 use super::{Held, assert_ends, hold, run};
+use crate::harness::backends::python_with;
 use crate::harness::gate::{Gate, Pki, program};
 use crate::harness::redis::{self, Client, RULES, Server};
 
@@ -147,6 +148,7 @@ fn redis_cli_and_redis_py_reach_a_gate_with_tls() {
         "{url}?ssl_ca_certs={}&socket_timeout=20&ssl_cert_reqs=required",
         pki.show("ca.pem")
     );
+    python_with(&["redis"]);
     let python = "import os, redis; print(redis.from_url(os.environ['V']).getset('orders:1', 'b'))";
     let inner = "$0 hold --lock 'exec:echo 35' --via V=$V -- python3 -c \"$1\"";
     assert_ends(run(hold(1, &url, inner).arg(program()).arg(python)), 0, "b'a'");

@@ -15,7 +15,7 @@ const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/cluster/c
 fn all_stale_writes_are_refused(program: &Path) {
     let cluster = Cluster::of(program, 3, |_| Vec::new());
     let all = cluster.gate();
-    let (port, python) = (all.ports[0].to_string(), backends::python());
+    let (port, python) = (all.ports[0].to_string(), backends::python_with(&["redis"]));
     for (token, wanted) in [("34", "30 written, 0 stale\n"), ("33", "0 written, 30 stale\n")] {
         let mut command = backends::program(&python, all.gate.folder.path());
         let said = backends::run(command.args([CLIENT, "write", &port, token, token]));
@@ -142,7 +142,7 @@ fn a_token_for_one_transaction_works_at_every_node() {
 fn a_resharding_under_load_lets_no_stale_write_in() {
     let cluster = Cluster::start();
     let all = cluster.gate();
-    let mut command = backends::program(&backends::python(), all.gate.folder.path());
+    let mut command = backends::program(&backends::python_with(&["redis"]), all.gate.folder.path());
     command.args([CLIENT, "race", &all.ports[0].to_string()]);
     let mut child = command
         .stdin(Stdio::piped())

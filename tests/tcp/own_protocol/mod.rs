@@ -18,7 +18,7 @@ use fencegate::protocols::http::Http;
 use fencegate::server::{self, Source};
 
 use self::memcached::Memcached;
-use crate::harness::backends::free_port;
+use crate::harness::backends::{free_port, installed};
 
 /// The table of protocols with the added line.
 static WITH_MEMCACHED: &[&Entry] = &[&entry::<Http>(), &entry::<Memcached>()];
@@ -84,7 +84,7 @@ fn a_stale_set_is_refused() {
         "version: 1\nstore: {{ kind: memory }}\nadmin: {{ bind: \"127.0.0.1:{admin}\" }}\nlisteners:\n  - name: cache\n    bind: \"127.0.0.1:{gate}\"\n    protocol: memcached\n    upstream: {{ url: \"tcp://127.0.0.1:{server}\" }}\n"
     );
     std::fs::write(&path, &text).unwrap();
-    let mut memcached = Command::new("memcached");
+    let mut memcached = Command::new(installed("memcached"));
     memcached.args(["-l", "127.0.0.1", "-u", "nobody", "-p", &server.to_string()]);
     let _memcached = KillOnDrop(memcached.spawn().expect("memcached is installed"));
     connect(server);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::Follower;
 use super::electors::{assert_writes, guarded, mark_of};
+use crate::harness::backends::installed;
 use crate::harness::etcd::wait_for;
 use crate::harness::gate::put;
 use crate::harness::locks::Kubernetes;
@@ -46,7 +47,7 @@ fn a_leader_keeps_its_number_until_another_takes_the_lease() {
 /// Fetches the library, and returns the command of a contender.
 fn elector(cluster: &Kubernetes) -> String {
     let jars = cluster.pki.show("classpath");
-    let mut maven = Command::new("mvn");
+    let mut maven = Command::new(installed("mvn"));
     maven.args([
         "-B",
         "-q",

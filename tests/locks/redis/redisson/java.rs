@@ -7,6 +7,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use super::start_example;
+use crate::harness::backends::installed;
 use crate::harness::gate::wait_until;
 use crate::harness::locks::{RedisCluster, RedisMember, Sentinels};
 use crate::harness::pages;
@@ -155,7 +156,7 @@ static CLASS_PATH: LazyLock<String> = LazyLock::new(|| {
     let version = std::env::var("FENCEGATE_REDISSON").unwrap_or("4.8.0".into());
     let folder = format!("{}/redisson-{version}", env!("CARGO_TARGET_TMPDIR"));
     let class_path = format!("{folder}:{folder}/*");
-    let (mut maven, mut javac) = (Command::new("mvn"), Command::new("javac"));
+    let (mut maven, mut javac) = (Command::new(installed("mvn")), Command::new(installed("javac")));
     maven
         .args([
             "-q",

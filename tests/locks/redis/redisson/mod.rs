@@ -5,7 +5,7 @@ mod java;
 use std::process::Command;
 
 use super::{Job, assert_ends, assert_guards, gate, hold, write};
-use crate::harness::backends::python;
+use crate::harness::backends::python_with;
 use crate::harness::gate::{Gate, wait_until};
 use crate::harness::pages::page;
 use crate::harness::redis::{self, Client, Server, says};
@@ -46,7 +46,7 @@ fn the_option_gives_the_lock_the_keys_that_redisson_expects() {
     let script =
         format!("import redis; assert not redis.from_url('{plain}').lock('a').acquire(blocking=False)");
     assert!(
-        Command::new(python())
+        Command::new(python_with(&["redis"]))
             .args(["-c", &script])
             .status()
             .unwrap()

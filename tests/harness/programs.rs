@@ -1,0 +1,90 @@
+//! Finds the programs that a base system lacks. If one is missing, the test is [skipped](super::skips).
+//!
+//! Only absence counts. A program that is there and doesn't work fails its test.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::backends::run;
+use super::skips::{end_without, skip_without_conda};
+
+/// Returns its argument: the path of a file, or the name of a program in `PATH`. Without that file, the test ends.
+#[track_caller]
+pub fn installed(program: &str) -> &str {
+    let exists = match program.contains('/') {
+        true => Path::new(program).exists(),
+        false => in_path(program).is_some(),
+    };
+    if !exists {
+        end_without(program);
+    }
+    program
+}
+
+/// Returns the shell script. If it calls one of the usual clients, and that is missing, the test ends.
+#[track_caller]
+pub fn with_clients(script: &str) -> &str {
+    for word in script.split(|sign: char| sign.is_whitespace() || "\"'`();|&".contains(sign)) {
+        if CLIENTS.contains(&word.trim_start_matches("/usr/bin/")) {
+            installed(word);
+        }
+    }
+    script
+}
+
+/// Debian's Python, or the one that `FENCEGATE_PYTHON` names.
+#[track_caller]
+pub fn python() -> String {
+    python_with(&[])
+}
+
+/// Like [`python`], for a script that imports these modules.
+#[track_caller]
+pub fn python_with(modules: &[&str]) -> String {
+    let python = std::env::var("FENCEGATE_PYTHON").unwrap_or_else(|_| installed("/usr/bin/python3").into());
+    let lacks = run(Command::new(&python).args(["-c", PRINT_MISSING]).args(modules));
+    if let Some(part) = lacks.is_fine().out.lines().next() {
+        end_without(part);
+    }
+    python
+}
+
+/// Whether these files from conda-forge are in `target/tmp`. If not, this says that the test is skipped.
+#[track_caller]
+pub fn has_from_conda(files: &[&str]) -> bool {
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let Some(missing) = files.iter().find(|file| !folder.join(file).exists()) else {
+        return true;
+    };
+    skip_without_conda(missing);
+    false
+}
+
+pub fn in_path(name: &str) -> Option<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&path)
+        .map(|folder| folder.join(name))
+        .find(|program| program.is_file())
+}
+
+const CLIENTS: [&str; 10] = [
+    "curl",
+    "etcdctl",
+    "java",
+    "jq",
+    "mariadb",
+    "node",
+    "openssl",
+    "psql",
+    "python3",
+    "redis-cli",
+];
+
+const PRINT_MISSING: &str = "
+import importlib.util, sys
+if sys.version_info < (3, 11):
+    print('Python 3.11 or newer')
+for module in sys.argv[1:]:
+    if not importlib.util.find_spec(module):
+        print('The module', module, 'of Python')
+";
