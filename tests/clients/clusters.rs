@@ -8,6 +8,7 @@ use crate::harness::skips::assert_passed_or_skipped;
 use crate::harness::{gate, pages};
 
 #[test]
+#[ignore = "repeats a part of .ci/clusters"]
 fn stale_holder_writes_to_a_mongodb_replica_set_only_without_catch() {
     // `.ci/setup --long` installs them.
     if !has_from_conda(&["clusters-mongodb/installed", "clusters-mongodb-python/installed"]) {

@@ -7,6 +7,7 @@ use crate::harness::programs::has_from_conda;
 use crate::harness::{gate, pages};
 
 #[test]
+#[ignore = "repeats a part of .ci/lake"]
 fn tools_work_on_minio_as_without_the_gate_and_only_with_the_lock_of_their_table() {
     run_short_part("tests/lake/run.py", &[]);
 }

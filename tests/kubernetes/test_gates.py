@@ -17,7 +17,7 @@ def assert_one_after_the_other(pods):
         assert earlier.ended < later.began, "two pods have had the volume at once"
 
 
-@test(quick=True)
+@test()
 def several_gates_roll_without_a_failed_write(namespace):
     given = values(config=etcd(namespace.name))
     namespace.helm("install", given=given)

@@ -5,7 +5,7 @@
 A name is that of a check or a store. The name `drivers` runs further drivers, which it installs with Go, Maven, npm and pip.
 The name `go` runs examples/go.
 `.ci/setup` installs what the checks need. If something is missing, the exit code
-is 77. FENCEGATE_LONG=1 makes the checks run longer, and FENCEGATE_SEED chooses other payments and pauses.
+is 77. FENCEGATE_LONG=1 adds the checks of `REPEATS`, and makes all run longer. FENCEGATE_SEED chooses other payments and pauses.
 """
 
 import os
@@ -21,6 +21,13 @@ from pathlib import Path
 import programs
 
 SKIPPED = 77
+# Each repeats another check with a further driver, setting or store.
+REPEATS = [
+    *["sqlalchemy-psycopg2", "sqlalchemy-mysqlclient", "django-pool", "hikari-no-autocommit"],
+    *["sqlalchemy-pymysql-needs-gate", "django-postgres-needs-gate", "django-mysql-needs-gate", "pg-needs-gate"],
+    *["ioredis-needs-gate", "hikari-postgres-needs-gate", "hikari-mariadb-needs-gate"],
+    *["bank-pgbouncer", "bank-mysql", "bank-mysql-without-gate", "bank-redis", "bank-redis-without-gate"],
+]
 
 
 class Overdue(Exception):
@@ -81,7 +88,9 @@ def choose(names):
     known = sorted({word for name, store, _ in checks for word in (name, store)})
     if unknown := [name for name in names if name not in known]:
         sys.exit(f"pools: unknown name {unknown[0]!r}. Use {', '.join(known)}")
-    return {name: check for name, store, check in checks if not names or name in names or store in names}
+    if names:
+        return {name: check for name, store, check in checks if name in names or store in names}
+    return {name: check for name, _, check in checks if programs.IS_LONG or name not in REPEATS}
 
 
 def passes(site, name, check, seconds_max):

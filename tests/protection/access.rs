@@ -3,6 +3,7 @@
 use super::{on_several_hosts, with_programs};
 
 #[test]
+#[ignore = "repeats the scene of WebDAV with a slower server"]
 fn nobody_gains_anything_at_minio() {
     with_minio("access.py", "minio");
 }

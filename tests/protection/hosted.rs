@@ -18,6 +18,7 @@ fn the_steps_for_mariadb_need_no_root_and_harm_nothing_if_they_fail() {
 }
 
 #[test]
+#[ignore = "repeats the scene of MariaDB with a slower server"]
 fn the_steps_for_oracles_mysql_name_the_right_that_they_need() {
     with_programs(&["mysql-server"], "hosted.py", "oracle");
 }
@@ -53,11 +54,13 @@ fn the_site_of_the_url_gets_the_jobs_files() {
 }
 
 #[test]
+#[ignore = "a second slow scene with roles, beside those of roles.rs"]
 fn a_job_with_a_role_reaches_sts_and_keeps_its_signature() {
     with_programs(&["minio-server", "awscli"], "hosted.py", "job_with_a_role");
 }
 
 #[test]
+#[ignore = "a second slow scene with roles, beside those of roles.rs"]
 fn a_gate_with_a_role_serves_a_run_during_which_its_keys_expire() {
     with_programs(&["minio-server"], "hosted.py", "gate_with_a_role");
 }

@@ -77,6 +77,7 @@ fn mariadb_admin_drops_and_creates_the_database_of_the_url() {
 }
 
 #[test]
+#[ignore = "repeats the scene of MariaDB with a slower server"]
 fn oracles_mysql_drops_and_creates_the_database_of_the_url() {
     if let Some(server) = Service::oracle_with(&[], &[], STRANGER) {
         let clients = ["mysql", "mysqladmin"].map(|name| oracle_program(name).unwrap());

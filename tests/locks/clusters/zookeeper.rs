@@ -11,6 +11,7 @@ use crate::locks::services::{Holder, Lock};
 use crate::locks::zookeeper::{Guard, hold, run};
 
 #[test]
+#[ignore = "starts three servers, for one of the accidents below"]
 fn zookeeper_keeps_its_word_with_a_follower_that_is_cut_off() {
     // The follower serves its clients for thirty seconds more.
     let mut cluster = Ensemble::start(0, "tickTime=2000\ninitLimit=10\nsyncLimit=15\n", 12);

@@ -1,6 +1,7 @@
 """Plays `rows.py` for one protocol, with a job under `--via` and one under `--catch` side by side.
 
 Arguments: the protocol, a folder that isn't used, and fencegate. `SCENARIO=TEXT` chooses rows by name.
+Without that, or `FENCEGATE_LONG=1`, a row for several protocols is played with only one of them.
 The exit code is 77 if this machine has no sandbox.
 """
 
@@ -192,13 +193,26 @@ def faults(scene, number, row):
             yield f"{PROTOCOL}, {job.name} {name}: exit code {job.process.returncode}, the store lacks {lacks}\n{job.log.read_text()}"
 
 
+def choose():
+    """The protocols of a row take turns, so that a short run plays each row once."""
+    plays_all = os.environ["FENCEGATE_LONG"] == "1" or os.environ["SCENARIO"]
+    chosen = []
+    for number, row in enumerate(rows.COMPARED + rows.OTHERS):
+        protocols = row[1].split()
+        if not plays_all:
+            protocols = [protocols[number % len(protocols)]]
+        if PROTOCOL in protocols and os.environ["SCENARIO"] in row[0]:
+            chosen.append(row)
+    return chosen
+
+
 def main():
     sandbox.furnish()
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     os.chdir(DATA)
     servers.install(PROTOCOL)
     scene = Scene()
-    chosen = [row for row in rows.COMPARED + rows.OTHERS if PROTOCOL in row[1] and os.environ["SCENARIO"] in row[0]]
+    chosen = choose()
     found = [fault for number, row in enumerate(chosen) for fault in faults(scene, number, row)]
     print(*found, f"{len(chosen)} rows, {len(found)} faults", sep="\n")
     return bool(found)
@@ -207,7 +221,7 @@ def main():
 if __name__ == "__main__":
     if os.getpid() == 1:
         sys.exit(main())
-    kept = {name: os.environ.get(name, "") for name in ("PYTHONPATH", "SCENARIO")}
+    kept = {name: os.environ.get(name, "") for name in ("FENCEGATE_LONG", "PYTHONPATH", "SCENARIO")}
     os.environ.clear()
     os.environ.update(kept, PATH=":".join([*map(str, Path("/usr/lib/postgresql").glob("*/bin")), "/usr/bin:/usr/sbin"]))
     if why := sandbox.obstacle([]):
