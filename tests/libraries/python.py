@@ -20,7 +20,8 @@ TESTS = ROOT / "tests/libraries/python"
 INSTALLED = Path(os.environ.get("POOLS_PROGRAMS") or Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "tmp")
 PACKAGES = INSTALLED.resolve() / "library-python"
 OLDER = INSTALLED.resolve() / "library-python-older"
-LISTS = {PACKAGES: TESTS / "requirements.txt", OLDER: TESTS / "older.txt"}
+IS_LONG = os.environ.get("FENCEGATE_LONG") == "1"
+LISTS = {PACKAGES: TESTS / "requirements.txt"} | ({OLDER: TESTS / "older.txt"} if IS_LONG else {})
 SKIPPED = 77
 
 
@@ -30,12 +31,12 @@ def main():
     if "FENCEGATE_BIN" not in os.environ:
         return __doc__
     if names := missing():
-        print(f"{', '.join(names)}: missing. `.ci/setup` installs it")
+        print(f"{', '.join(names)}: missing. `.ci/setup{' --long' if IS_LONG else ''}` installs it")
         return SKIPPED
     with tempfile.TemporaryDirectory(prefix="wheel-") as folder:
         library = install_wheel(Path(folder))
         code = run_tests([library, PACKAGES])
-        if os.environ.get("FENCEGATE_LONG") == "1":
+        if IS_LONG:
             code = code or run_tests([library, OLDER, PACKAGES])
             os.environ["DJANGO_DRIVER"] = "psycopg2"
             code = code or run_tests([library, PACKAGES], TESTS / "test_django.py")
