@@ -256,6 +256,26 @@ fn hold_names_a_cause_that_comes_after_its_first_refusal() {
     assert!(said.contains("reset-service"), "{said}");
 }
 
+/// Here an old holder raises the mark. The watch does that too, if it sees the end of such a holder late.
+#[test]
+fn alarm_stays_while_the_mark_rises_and_ends_when_the_tokens_catch_up() {
+    let (_stub, gate) = start_with(setup("exec:cat token || echo 3", "watch: true"));
+    write(&gate, "docs", 9).is_ok();
+    wait_for_alarm(&gate, true);
+    write(&gate, "docs", 10).is_ok();
+    // The gate looks once a second.
+    for _ in 0..10 {
+        assert!(is_explained(&gate, "docs", 3));
+        std::thread::sleep(Duration::from_millis(200));
+    }
+    assert_eq!(gate.log().matches("a lock service's tokens went back").count(), 1);
+
+    std::fs::write(gate.folder.path().join("token"), "20").unwrap();
+    wait_for_alarm(&gate, false);
+    write(&gate, "docs", 20).is_ok();
+    assert!(!is_explained(&gate, "docs", 10));
+}
+
 /// These tokens follow the clock. They go back only if the lost ones were ahead of it.
 #[test]
 fn restore_of_a_table_in_postgres_is_named_and_cured() {

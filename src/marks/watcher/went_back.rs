@@ -35,6 +35,18 @@ struct Suspect {
     found: Option<(Token, u8)>,
 }
 
+impl Suspect {
+    /// How many looks in a row have found this mark too high. Once that is proven, it also holds for a higher mark:
+    /// an old holder can still raise it, and so can the watch if it sees the end of that holder late.
+    fn looks_at(self, mark: Token) -> u8 {
+        match self.found {
+            Some((found, LOOKS)) if found <= mark => LOOKS,
+            Some((found, looks)) if found == mark => looks,
+            _ => 0,
+        }
+    }
+}
+
 impl Evidence {
     /// The service has given out this token.
     pub(super) fn note_issued(&mut self, token: Token) {
@@ -46,11 +58,11 @@ impl Evidence {
         if self.suspects.len() < SUSPECTS_MAX && !self.suspects.contains_key(resource) {
             self.suspects.insert(resource.to_owned(), Suspect::default());
         }
-        let found = self.suspects.get_mut(resource).and_then(|suspect| {
+        let looks = self.suspects.get_mut(resource).map(|suspect| {
             suspect.token = Some(token);
-            suspect.found
+            suspect.looks_at(highest)
         });
-        found == Some((highest, LOOKS)) || self.ceiling.is_some_and(|ceiling| ceiling < highest)
+        looks == Some(LOOKS) || self.ceiling.is_some_and(|ceiling| ceiling < highest)
     }
 }
 
@@ -134,10 +146,8 @@ async fn look(
         .collect();
     for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
         let ceiling = ceiling.or(own);
-        let Suspect { token, found } = before.get(&resource).copied().unwrap_or_default();
-        let looks = found
-            .filter(|(same, _)| *same == mark)
-            .map_or(0, |(_, looks)| looks);
+        let suspect = before.get(&resource).copied().unwrap_or_default();
+        let (token, looks) = (suspect.token, suspect.looks_at(mark));
         let is_high = match state {
             // The watch shuts out the holder of a Lease that has expired, but a read still names it.
             LockState::Held(holder) if observer.tells_floors() => {
@@ -149,7 +159,8 @@ async fn look(
             LockState::Free(Some(last)) => last
                 .as_token(format)
                 .is_some_and(|last| above(last) < mark && (looks > 0 || token == Some(last))),
-            LockState::Free(None) | LockState::Unclear => looks == LOOKS,
+            // This answer can't tell whether a present holder has raised the mark since.
+            LockState::Free(None) | LockState::Unclear => suspect.found == Some((mark, LOOKS)),
         };
         let looks = match (ceiling.is_some_and(|ceiling| ceiling < mark), is_high) {
             (true, _) => LOOKS,
