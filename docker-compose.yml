@@ -1,9 +1,10 @@
 # Two active gates in front of one S3 store, three members of etcd for their marks, and HAProxy, which sends requests to
-# the gates in turn. Start it with `docker compose up --build -d --wait`. Clients connect to http://127.0.0.1:8080.
+# the gates in turn. Clients connect to http://127.0.0.1:8080. With Podman, write `podman-compose` for `docker compose`.
 #
 # This example shows what happens when one part fails. It doesn't protect against the loss of the machine, because all
 # parts run on it. It has no TLS. S3_ACCESS_KEY and S3_SECRET_KEY set other keys for the store. Try:
 #
+#   docker compose up --build -d
 #   S3='curl -sS -i --aws-sigv4 aws:amz:us-east-1:s3 --user fencegate:not-a-secret -H x-amz-content-sha256:UNSIGNED-PAYLOAD'
 #   URL=http://127.0.0.1:8080
 #   $S3 -X PUT -H 'Fencing-Token: 33' $URL/orders                         # 200: creates a bucket
@@ -17,20 +18,16 @@
 #   docker compose exec etcd-1 etcdctl get --prefix /fencegate/compose/
 #   docker compose down -v
 #
-# After the kill, a new holder of gate-1's buckets waits until 70 s after gate-1 is retired.
+# If gate-1 was using a bucket when it was killed, a new holder of that bucket waits until 70 s after gate-1 is retired.
 name: fencegate
 
+# The members have no health check, because podman-compose runs each check in a shell, and this image has none.
+# A gate waits for etcd by itself, and is ready only after it has reached etcd.
 x-etcd: &etcd
   image: quay.io/coreos/etcd:v3.6.12
   restart: unless-stopped
   networks: [marks]
   stop_grace_period: 15s
-  healthcheck:
-    # A member is healthy only if most members answer.
-    test: ["CMD", "etcdctl", "endpoint", "health"]
-    interval: 2s
-    timeout: 5s
-    retries: 15
 
 x-etcd-environment: &etcd-environment
   ETCD_DATA_DIR: /data
@@ -44,28 +41,38 @@ x-etcd-environment: &etcd-environment
   ETCD_AUTO_COMPACTION_RETENTION: 1h
 
 x-gate: &gate
-  # The service admin-token builds this image.
+  # The service gate-1 builds this image.
   image: fencegate:local
   pull_policy: never
   restart: unless-stopped
   networks: [front, store, marks]
-  volumes:
-    - ./config/compose/fencegate.yaml:/etc/fencegate/fencegate.yaml:ro
-    - admin:/var/lib/fencegate:ro
-  depends_on: &gate-depends-on
-    etcd-1: { condition: service_healthy }
-    etcd-2: { condition: service_healthy }
-    etcd-3: { condition: service_healthy }
+  volumes: ["./config/compose/fencegate.yaml:/etc/fencegate/fencegate.yaml:ro"]
+  # At each start, a gate makes a new token for its admin address. The token never leaves the container's memory.
+  tmpfs: [/tmp]
+  environment: { ADMIN_TOKEN_FILE: /tmp/admin-token }
+  entrypoint: ["sh", "-euc"]
+  command:
+    - |
+      umask 077
+      head -c 24 /dev/urandom | base64 > /tmp/admin-token
+      exec fencegate serve -c /etc/fencegate/fencegate.yaml
+  depends_on:
+    etcd-1: { condition: service_started }
+    etcd-2: { condition: service_started }
+    etcd-3: { condition: service_started }
     s3: { condition: service_healthy }
-    admin-token: { condition: service_completed_successfully }
-  # Longer than drain_delay (3s) and shutdown_timeout (75s) together. If Docker kills a gate earlier, the stop counts as
-  # a crash.
+  # `up` waits for this. The image's own check doesn't ask whether the gate is ready, and Podman's build drops it.
+  healthcheck:
+    test: ["CMD", "fencegate", "health", "--ready", "-c", "/etc/fencegate/fencegate.yaml"]
+    interval: 2s
+    timeout: 6s
+    retries: 30
+  # Longer than drain_delay (3s) and shutdown_timeout (75s) together. If a gate is killed earlier, the stop counts as a
+  # crash.
   stop_grace_period: 90s
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # Each client connection is an open file, and so is each connection to the store.
-  ulimits: { nofile: 65536 }
 
 services:
   etcd-1:
@@ -97,7 +104,7 @@ services:
 
   # The store: a folder that is served as S3. Only the gates can reach it, so every write goes through them.
   s3:
-    image: versity/versitygw:v1.8.0
+    image: docker.io/versity/versitygw:v1.8.0
     restart: unless-stopped
     networks: [store]
     command: ["--port", ":7070", "--health", "/health", "posix", "/data"]
@@ -111,27 +118,15 @@ services:
       timeout: 5s
       retries: 15
 
-  # Creates the token of the admin addresses at the first start, then exits.
-  admin-token:
-    image: fencegate:local
-    build: .
-    network_mode: none
-    volumes: ["admin:/var/lib/fencegate"]
-    entrypoint: ["sh", "-euc"]
-    command:
-      - |
-        cd /var/lib/fencegate
-        test -s admin-token || { head -c 24 /dev/urandom | base64 > admin-token.new && mv admin-token.new admin-token; }
-    healthcheck: { disable: true }
-
   gate-1:
     <<: *gate
+    build: .
 
   gate-2:
     <<: *gate
 
   balancer:
-    image: haproxy:3.2.23-alpine
+    image: docker.io/library/haproxy:3.2.23-alpine
     restart: unless-stopped
     networks: [front]
     ports: ["127.0.0.1:8080:8080"]
@@ -155,4 +150,3 @@ volumes:
   etcd-2:
   etcd-3:
   objects:
-  admin:

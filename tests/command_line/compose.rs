@@ -1,5 +1,6 @@
 //! Checks that docker-compose.yml, the Dockerfile and `config/compose/` fit together: every mounted file
-//! exists, every configuration is valid, and ports and names agree. These tests start no container.
+//! exists, every configuration is valid, and ports and names agree. These tests start no container:
+//! `.ci/compose` does.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -48,10 +49,13 @@ fn each_service_has_a_pinned_image_and_says_whether_it_is_well() {
         let image = service["image"].text();
         let (_, tag) = image.rsplit_once(':').expect("an image has a tag");
         assert!(tag == "local" || tag.contains('.'), "{name}: {image}");
-        let probed_by_the_image = image == "fencegate:local";
-        let has_no_probe = name == "balancer";
+        // Podman doesn't assume a registry.
+        let has_registry = image.starts_with("docker.io/") || image.starts_with("quay.io/");
+        assert!(tag == "local" || has_registry, "{name}: {image}");
+        // The gates' check stands for etcd. docker-compose.yml says why.
+        let has_no_probe = name == "balancer" || name.starts_with("etcd-");
         assert!(
-            service.get("healthcheck").is_some() || probed_by_the_image || has_no_probe,
+            service.get("healthcheck").is_some() || has_no_probe,
             "{name} has no health check"
         );
     }
