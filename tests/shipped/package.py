@@ -1,0 +1,123 @@
+"""The Debian package under systemd: from the installation of 0.7.0, through the upgrade, to the purge.
+
+The store is nginx. The kernel never stops here, so this doesn't show that the marks survive a loss of power.
+"""
+
+import shutil
+
+from checks import check, expect
+from hosts import GATE, attempt, sh, until
+from machine import boot
+
+CONFIGURATION = "/etc/fencegate/fencegate.yaml"
+LOG = "/var/log/fencegate/fencegate.log"
+# Without an option for changed configuration files: a question of dpkg would stop an unattended upgrade, so it fails here.
+APT = "DEBIAN_FRONTEND=noninteractive apt-get -y"
+NGINX = "server { listen 127.0.0.1:9001; root /var/www/html; dav_methods PUT; create_full_put_path on; }"
+
+
+def run(given):
+    [machine] = boot(GATE)
+    shutil.copy(given["FENCEGATE_OLD_DEB"], machine.folder / "old.deb")
+    shutil.copy(given["FENCEGATE_DEB"], machine.folder / "new.deb")
+    machine.write("/etc/nginx/sites-available/default", NGINX)
+    sh(machine, "chown www-data /var/www/html && systemctl start nginx")
+    install_release(machine)
+    upgrade(machine)
+    reload(machine)
+    fail(machine)
+    remove(machine)
+
+
+def install_release(machine):
+    with check("the package of 0.7.0 installs, and starts nothing"):
+        sh(machine, f"{APT} install ./old.deb")
+        expect(state(machine), ("inactive", "disabled"))
+    with check("the unit of 0.7.0 refuses a stale write"):
+        sh(machine, f"sed -i s/:9000/:9001/ {CONFIGURATION} && systemctl enable --now fencegate")
+        expect(running_version(machine), "0.7.0")
+        expect([put(machine, token) for token in [33, 34, 33]], [201, 204, 412])
+
+
+def upgrade(machine):
+    configuration = sh(machine, f"cat {CONFIGURATION}")
+    with check("the upgrade restarts the gate with the new program"):
+        sh(machine, f"{APT} install ./new.deb")
+        expect(state(machine), ("active", "enabled"))
+        expect(running_version(machine), sh(machine, "dpkg-deb --field new.deb Version").rsplit("-", 1)[0].replace("~", "-"))
+        assert running_version(machine) != "0.7.0"
+    with check("the upgrade keeps the configuration and the marks"):
+        expect(sh(machine, f"cat {CONFIGURATION}"), configuration)
+        assert_stale(machine, 33, after=34)
+    with check("the upgrade is no crash, so a new holder doesn't wait"):
+        expect(put(machine, 35), 204)
+
+
+def reload(machine):
+    process = machine.unit("fencegate")["MainPID"]
+    with check("systemctl reload fails with a wrong configuration, and the gate goes on"):
+        sh(machine, f"cp {CONFIGURATION} good.yaml && echo 'no_such_key: 1' >> {CONFIGURATION}")
+        assert attempt(machine, "systemctl reload fencegate").returncode != 0
+        until(machine, "journalctl --unit fencegate | grep no_such_key")
+        expect(put(machine, 35), 204)
+    with check("systemctl reload applies a good configuration without a restart"):
+        sh(machine, f"sed s/Fencing-Token/Epoch/ good.yaml > {CONFIGURATION} && systemctl reload fencegate")
+        expect([put(machine, 35), put(machine, 35, header="Epoch")], [428, 204])
+        sh(machine, f"cp good.yaml {CONFIGURATION} && systemctl reload fencegate")
+        expect(machine.unit("fencegate")["MainPID"], process)
+    with check("the gate writes to the new log after logrotate"):
+        sh(machine, f"logrotate --force /etc/logrotate.d/fencegate && test -s {LOG}.1")
+        until(machine, f"{put_command(1)} && grep stale {LOG}")
+
+
+def fail(machine):
+    for restarts, (signal, event) in enumerate([("KILL", "kill -9"), ("STOP", "a hang")], 1):
+        with check(f"systemd restarts the gate after {event}, and the marks are kept"):
+            sh(machine, f"kill -{signal} {machine.unit('fencegate')['MainPID']}")
+            until(machine, f"systemctl show fencegate | grep -x NRestarts={restarts} && systemctl is-active fencegate")
+            assert_stale(machine, 34, after=35)
+    with check("systemd doesn't repeat a start with a wrong configuration"):
+        sh(machine, f"echo 'no_such_key: 1' >> {CONFIGURATION}")
+        assert attempt(machine, "systemctl restart fencegate").returncode != 0
+        unit = machine.unit("fencegate")
+        expect((unit["SubState"], unit["ExecMainStatus"]), ("failed", "2"))
+        sh(machine, f"cp good.yaml {CONFIGURATION} && systemctl start fencegate")
+
+
+def remove(machine):
+    with check("apt-get remove stops the gate, and keeps the configuration"):
+        process = machine.unit("fencegate")["MainPID"]
+        sh(machine, f"{APT} remove fencegate")
+        sh(machine, f"test ! -e /proc/{process}; test ! -e /usr/bin/fencegate; cmp good.yaml {CONFIGURATION}")
+    with check("apt-get purge removes the configuration and the unit's links"):
+        sh(machine, f"{APT} purge fencegate")
+        expect(sh(machine, "find /etc -name 'fencegate*' -not -type d"), "")
+    with check("the marks survive the purge: a new installation refuses the stale write"):
+        sh(machine, f"{APT} install ./new.deb")
+        expect(state(machine), ("inactive", "disabled"))
+        sh(machine, f"cp good.yaml {CONFIGURATION} && systemctl enable --now fencegate")
+        assert_stale(machine, 34, after=35)
+
+
+def state(machine):
+    unit = machine.unit("fencegate")
+    return unit["ActiveState"], unit["UnitFileState"]
+
+
+def running_version(machine):
+    return sh(machine, f"/proc/{machine.unit('fencegate')['MainPID']}/exe --version").split()[1]
+
+
+def assert_stale(machine, token, after):
+    expect(put(machine, token), 412)
+    expect(sh(machine, "cat /var/www/html/reports/today"), f"from {after}")
+
+
+def put(machine, token, header="Fencing-Token"):
+    return int(sh(machine, put_command(token, header)))
+
+
+def put_command(token, header="Fencing-Token"):
+    """It gives up long before `settle_after` is over."""
+    curl = "curl -sS --max-time 30 -o /dev/null -w '%{http_code}'"
+    return f"{curl} -X PUT -H '{header}: {token}' -d 'from {token}' http://127.0.0.1:8080/reports/today"
