@@ -27,7 +27,9 @@ use crate::harness::released::{folder, snapshots};
 
 #[test]
 fn flags_exit_codes_keys_json_and_metrics_of_each_release_still_hold() {
-    installed("openssl");
+    for program in ["etcd", "openssl", "redis-server"] {
+        installed(program);
+    }
     let mut tour = Command::new(python());
     let tour = tour.arg("-B").arg(folder().join("tour.py")).arg(program());
     let tour = tour.output().unwrap();

@@ -14,6 +14,7 @@ const SERVICE: &str = "SystemCallFilter=@system-service";
 const FAMILIES: &str = "RestrictAddressFamilies=AF_INET AF_INET6 AF_UNIX";
 
 fn in_unit(settings: &[&str], way: &str, script: &str) -> Command {
+    installed("/usr/bin/systemd-analyze");
     let script = with_clients(script);
     let mut command = Command::new(installed("/usr/bin/python3"));
     command
