@@ -8,6 +8,7 @@ use crate::harness::backends::{ProgramOutput, run};
 use crate::harness::gate::{Setup, start_with};
 
 #[test]
+#[ignore = "repeats the next scene with slower servers"]
 fn two_jobs_share_a_gate_a_database_server_and_a_bucket() {
     with_programs(&["minio-server"], "second_job.py", "postgres_and_bucket");
 }
