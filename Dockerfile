@@ -14,6 +14,7 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock build.rs ./
 COPY benches benches
 COPY packaging/without-protoc packaging/without-protoc
+COPY tests/harness/skippable tests/harness/skippable
 COPY tests/models/main.rs tests/models/
 COPY src src
 # For `fencegate --version`: --build-arg FENCEGATE_COMMIT=$(git rev-parse --short=12 HEAD)
