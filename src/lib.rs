@@ -1,4 +1,29 @@
-//! fencegate is a reverse proxy that checks a fencing token before a write reaches an unmodified store.
+//! fencegate is a reverse proxy that checks a fencing token before a write reaches an unmodified store. Most people
+//! run the program; `README.md` leads to its manual.
+//!
+//! # Embed a gate
+//!
+//! `examples/embed.rs` runs a gate inside another program. These items are meant for such use:
+//!
+//! | to do this | use |
+//! | --- | --- |
+//! | read and check a configuration | [`protocols::load`] for a file, [`protocols::parse`] for a text |
+//! | start the log | [`observe::log::start`] |
+//! | run the gate until a signal stops it | [`server::run`], with a [`server::Source`] for reloads |
+//! | get an error, and not a signal, at `ulimit -f` | [`server::outlive_size_limit`] |
+//! | add a protocol of your own | [`gate::Protocol`], [`gate::entry`] and [`config::load`] |
+//! | offer all commands of the program | [`cli::run`] |
+//!
+//! A gate expects to have its process for itself:
+//!
+//! - It handles SIGTERM, SIGINT, SIGHUP, SIGUSR1 and SIGUSR2. It raises the limit of open files, and counts on all of them.
+//! - The log sets the panic hook and the global subscriber of `tracing`. It panics if there is a subscriber already.
+//! - [`server::run`] blocks and starts its own runtimes, so don't call it from async code.
+//!
+//! The other items are public for the tests and benchmarks. They stay as they were released, but only a whole gate
+//! keeps the promise that no stale write lands. A build that depends on this crate needs `protoc`.
+//!
+//! # The modules
 //!
 //! The modules form layers. A module imports only from lower layers (`tests/architecture/` checks it). The files
 //! directly in a folder are one module here, and each folder in it that has a line of its own is another.
@@ -41,6 +66,8 @@
 //!  0 base/                     tokens, reasons, the clock, and atomics that a model checker can replace
 //!    mistakes.rs               deliberate mistakes for `.ci/chaos`. No normal build has them
 //! ```
+//!
+//! # Glossary
 //!
 //! These words have one meaning each:
 //!
