@@ -8,6 +8,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, Error};
 
+use crate::base::cold::SortCold;
 use crate::config::some_duration;
 use crate::hold::{self, DEFAULT_HEADER, Options, Wanted};
 
@@ -141,7 +142,7 @@ impl Locks {
             *at = 0;
         }
         all.extend(given("name").chain(given("lock_name")));
-        all.sort_by_key(|(at, ..)| *at);
+        all.sort_cold_by_key(|(at, ..)| *at);
         let mut locks: Vec<Wanted> = Vec::new();
         let new = |url, name| Wanted {
             url,

@@ -2,6 +2,7 @@
 //! are limited: through aliases, one mistake can appear a million times.
 
 use super::problem::{At, Problem};
+use crate::base::cold::SortCold;
 
 /// Messages with their places. It keeps the first `MAX` of them.
 #[derive(Debug, Default)]
@@ -41,7 +42,7 @@ impl<const MAX: usize> Findings<MAX> {
     /// All in the order of the file. `noun` says what they are.
     pub(super) fn in_order(mut self, file: &str, noun: &str) -> Vec<Problem> {
         let is_full = self.is_cut && self.kept.len() == MAX;
-        self.kept.sort();
+        self.kept.sort_cold();
         self.kept.dedup();
         if let Some(&(at, _)) = self.kept.last().filter(|_| is_full) {
             let message = format!("there are more than {MAX} {noun}; correct these, and check again");

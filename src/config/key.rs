@@ -57,12 +57,26 @@ impl Key {
         default: Option<&'static str>,
         example: Option<&'static str>,
     ) -> Key {
+        let is_optional = K::left_out().is_some();
+        Key::of_shape(name, text, K::shape, is_optional, default, example)
+    }
+
+    /// The part that is compiled once for all kinds.
+    #[inline(never)]
+    fn of_shape(
+        name: &'static str,
+        text: &[&str],
+        shape: fn() -> Shape,
+        is_optional: bool,
+        default: Option<&'static str>,
+        example: Option<&'static str>,
+    ) -> Key {
         Key {
             name: plain_name(name),
             text: one_line(text),
-            shape: K::shape(),
+            shape: shape(),
             default,
-            required: default.is_none() && K::left_out().is_none(),
+            required: default.is_none() && !is_optional,
             example,
         }
     }

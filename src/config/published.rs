@@ -14,6 +14,7 @@ use super::listener::{ProtocolEntry, keys_of};
 use super::root_keys;
 use super::shape::{Form, Key, Shape, below};
 use super::values::synonyms;
+use crate::base::cold::CollectCold;
 
 // ---- the schema
 
@@ -34,7 +35,10 @@ pub fn json_schema<S>(protocols: &[&ProtocolEntry<S>]) -> String {
 }
 
 fn section(keys: &[Key]) -> Json {
-    let properties: Map<String, Json> = keys.iter().map(|key| (key.name.into(), described(key))).collect();
+    let properties: Map<String, Json> = keys
+        .iter()
+        .map(|key| (key.name.into(), described(key)))
+        .collect_cold();
     let required = keys.iter().filter(|key| key.required);
     json!({
         "type": "object",

@@ -10,6 +10,7 @@ use super::shape::Form;
 use super::url::{Target, TcpUrl, Url, at_home, scheme_of, target, wrong_scheme};
 use super::url_error::{Spelling, UpstreamError};
 use super::url_options::{UrlTls, refusal, without_login};
+use crate::base::cold::SortCold;
 use crate::base::percent::encoded;
 use crate::base::url::Parts;
 use crate::endpoint::options::{Options, Setting, plain};
@@ -201,7 +202,7 @@ fn several(
     if hosts.len() > HOSTS_MAX {
         return Err(UpstreamError::TooManyHosts { max: HOSTS_MAX });
     }
-    hosts.sort_unstable();
+    hosts.sort_cold();
     if let Some(pair) = hosts
         .windows(2)
         .find(|pair| pair[0].eq_ignore_ascii_case(&pair[1]))

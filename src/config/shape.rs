@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 
 use super::tree::{Node, Value};
+use crate::base::cold::CollectCold;
 
 /// How a single value is written, as far as an editor can check it.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +82,7 @@ impl Shape {
                 let pairs = entries
                     .iter()
                     .map(|entry| (entry.key.to_string(), text(&entry.node)));
-                Some(serde_json::Value::Object(pairs.collect()))
+                Some(serde_json::Value::Object(pairs.collect_cold()))
             }
             _ => None,
         }

@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 
 use super::paths::warning_about;
 use super::reader::{Places, Reader};
+use crate::base::cold::SortCold;
 use crate::base::home;
 
 /// The folder of the marks. `places` are those of `store`. `None` means that a problem was reported.
@@ -145,7 +146,7 @@ fn misspelled(folder: &Path) -> Vec<PathBuf> {
         let ends = (0..=parts.len()).map(|at| name.join(PathBuf::from_iter(&parts[at..])));
         stores.extend(ends.map(|path| absolute(&path)).find(|path| may_hold_marks(path)));
     }
-    stores.sort_unstable();
+    stores.sort_cold();
     stores
 }
 
@@ -248,7 +249,7 @@ fn likely_starts(home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
             starts.extend(entries.flatten().map(|entry| entry.path()));
         }
     }
-    starts.sort_unstable();
+    starts.sort_cold();
     starts
 }
 

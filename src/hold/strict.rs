@@ -1,11 +1,10 @@
 //! `--strict`: asks each gate before the job whether it can protect it. The answers to the job's own requests tell
 //! the rest (`via/protection.rs`, `via/evidence.rs`).
 
-use futures_util::future::join_all;
-
 use super::via::{NoReport, Question, printable};
 use super::{LOST, Plan, Stop};
 use crate::endpoint::{Endpoint, Protocol};
+use crate::net::erased::join_all;
 
 /// What the hosts of a URL say about the job's protection. The texts are for the user.
 enum Finding {

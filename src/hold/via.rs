@@ -41,6 +41,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -222,7 +224,7 @@ impl Ports {
             );
             ports.nodes.add(&port);
             ports.ports.push(Arc::clone(&port));
-            ports.accepting.spawn(accept(listener, port));
+            ports.accepting.spawn(accept(listener, port).boxed());
         }
         Ok(ports)
     }
@@ -313,17 +315,17 @@ async fn left_by_daemon(peer: SocketAddr, port: u16, mut finishing: watch::Recei
 
 impl Port {
     /// Starts the task of a connection.
-    fn spawn(self: &Arc<Port>, peer: SocketAddr, serving: impl Future<Output = ()> + Send + 'static) {
+    fn spawn(self: &Arc<Port>, peer: SocketAddr, serving: BoxFuture<'static, ()>) {
         let port = Arc::clone(self);
         let mut connections = self.nodes.connections.lock();
-        let serving = Box::pin(serving);
-        connections.spawn(async move {
+        let task = async move {
             tokio::select! {
                 () = serving => {}
                 () = left_by_daemon(peer, port.number, port.nodes.finishing.clone()) => {}
             }
             port.own_clients.lock().remove(&peer);
-        });
+        };
+        connections.spawn(task.boxed());
         while connections.try_join_next().is_some() {}
     }
 

@@ -5,6 +5,7 @@
 //! the process gets no number any more.
 
 use super::{Candidacy, Identity, Number};
+use crate::base::cold::SortCold;
 
 /// A contender's key or node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,7 +55,7 @@ impl Succession {
 
     /// Notes the queue before the process starts.
     pub(super) fn begin(&mut self, mut queue: Vec<Record>) {
-        queue.sort_unstable_by(|a, b| a.key().cmp(&b.key()));
+        queue.sort_cold_by(|a, b| a.key().cmp(&b.key()));
         self.highest = queue.iter().filter_map(|record| record.number).max().unwrap_or(0);
         self.queue = queue.into_iter().map(|record| (record, Owner::Earlier)).collect();
         self.candidacy = self.first_term();
@@ -84,7 +85,7 @@ impl Succession {
     /// The whole queue, after any number of changes. If records may have come and gone unseen, `unseen` is the lowest
     /// place that one of them can have had.
     pub(super) fn see(&mut self, mut queue: Vec<Record>, unseen: Option<u64>) {
-        queue.sort_unstable_by(|a, b| a.key().cmp(&b.key()));
+        queue.sort_cold_by(|a, b| a.key().cmp(&b.key()));
         let queue = queue.into_iter().map(|record| {
             let owner = self.owner_of(&record);
             (record, owner)

@@ -7,6 +7,7 @@ mod ask;
 pub(crate) mod command;
 mod dial;
 mod duplex;
+pub(crate) mod erased;
 pub mod linger;
 pub(crate) mod race;
 mod session;

@@ -11,6 +11,7 @@ use std::rc::Rc;
 
 use super::declaration::{Declaration, Declared, LISTS_BYTES_MAX, List};
 use crate::base::TokenFormat;
+use crate::base::cold::CollectCold;
 use crate::decide::rules::{Kinds, LockNames, Renaming};
 use crate::gate::{Config, ReadSettings, Settings};
 
@@ -98,7 +99,7 @@ impl Proposal {
                     "listener {}: another active gate differs in {}, so {effect}; give all gates the same values",
                 mine.name, keys.join(", ")))
         };
-        own.iter().filter_map(warning).collect()
+        own.iter().filter_map(warning).collect_cold()
     }
 }
 

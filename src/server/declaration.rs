@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use super::succession::One;
 use crate::base::TokenFormat;
+use crate::base::cold::CollectCold;
 use crate::decide::rules::{Fenced, Mode, Shape, ShapePart};
 use crate::gate::Config;
 
@@ -181,17 +182,17 @@ pub(super) fn locks_of(config: &Config, shown: &Value) -> Vec<[String; 2]> {
                 config.listeners.first()?.settings.lock_of(resource)?,
             ])
         });
-    entries.collect::<BTreeSet<_>>().into_iter().collect()
+    entries.collect_cold::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn other_keys(one: &One, shown: &Value) -> BTreeMap<String, Value> {
     let methods = shown["safe_methods"].as_array().into_iter().flatten();
-    let methods: BTreeSet<_> = methods.filter_map(Value::as_str).collect();
+    let methods: BTreeSet<_> = methods.filter_map(Value::as_str).collect_cold();
     let hex = one
         .fences
         .iter()
         .filter(|(_, fence)| fence.format == TokenFormat::Hex);
-    let hex: BTreeSet<_> = hex.map(|(_, fence)| fence.shape.as_str()).collect();
+    let hex: BTreeSet<_> = hex.map(|(_, fence)| fence.shape.as_str()).collect_cold();
     let hex = (!hex.is_empty()).then(|| digest_of(&json!(hex).to_string()));
     let all = [
         ("paths", shown["paths"].clone()),
@@ -203,13 +204,13 @@ fn other_keys(one: &One, shown: &Value) -> BTreeMap<String, Value> {
         .fences
         .iter()
         .filter_map(|(_, fence)| Some((fence.shape.as_str(), fence.shape.forget_after?)))
-        .collect();
+        .collect_cold();
     let forgetting =
         (!durations.is_empty()).then(|| ("forget_after", json!(digest_of(&json!(durations).to_string()))));
     all.into_iter()
         .chain(forgetting)
         .map(|(key, value)| (key.to_owned(), value))
-        .collect()
+        .collect_cold()
 }
 
 impl List {
@@ -322,7 +323,11 @@ fn without_variables(value: Value) -> Value {
         Value::Array(all) => all.into_iter().map(without_variables).collect(),
         Value::Object(all) => {
             let members = all.into_iter();
-            members.map(|(key, one)| (key, without_variables(one))).collect()
+            Value::Object(
+                members
+                    .map(|(key, one)| (key, without_variables(one)))
+                    .collect_cold(),
+            )
         }
         other => other,
     }

@@ -16,6 +16,7 @@ use crate::config::Listener;
 use crate::decide::rules::Fenced;
 use crate::gate::{AnyGate, GateContext, Phase, Siblings};
 use crate::marks::keeper::CurrentKeeper;
+use crate::net::task;
 use crate::observe::Metrics;
 
 /// All listeners of the process.
@@ -262,7 +263,7 @@ impl Listeners {
             self.sockets.push(Socket {
                 bind,
                 owner,
-                accepting: tokio::spawn(accepting),
+                accepting: task::spawn(accepting),
             });
         }
         self.sockets.retain(|socket| {

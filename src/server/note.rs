@@ -15,6 +15,7 @@ use std::path::Path;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
+use crate::base::cold::CollectCold;
 use crate::config::{self, Admin};
 
 /// What a gate has started with. No reload changes it. Other versions read it too, so members may only be added.
@@ -38,7 +39,9 @@ impl Note {
         let variables = config::variables_of_admin_bind(file).into_iter();
         let note = Note {
             file: std::path::absolute(file)?.into(),
-            variables: variables.map(|name| (name.clone(), variable(&name))).collect(),
+            variables: variables
+                .map(|name| (name.clone(), variable(&name)))
+                .collect_cold(),
             bind: admin.bind,
             has_tls: admin.tls.is_some(),
             token: admin.token.as_ref().map(|token| token.reveal().to_owned()),

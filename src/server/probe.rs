@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
 use tokio::task::JoinSet;
 
 use crate::config::Listener;
@@ -10,7 +11,9 @@ use crate::gate::AnyGate;
 
 /// Checks the backends of all gates. Dropping the result ends the checks.
 pub fn probe(gates: impl Iterator<Item = (Arc<Listener>, Arc<dyn AnyGate>)>) -> JoinSet<()> {
-    gates.map(|(listener, gate)| probe_one(listener, gate)).collect()
+    gates
+        .map(|(listener, gate)| probe_one(listener, gate).boxed())
+        .collect()
 }
 
 async fn probe_one(listener: Arc<Listener>, gate: Arc<dyn AnyGate>) {

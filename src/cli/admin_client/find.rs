@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use crate::base::Secret;
+use crate::base::cold::SortCold;
 use crate::cli::failed::Failed;
 use crate::cli::load_for_client;
 use crate::cli::text::plain;
@@ -82,7 +83,7 @@ fn started_with<'n>(file: &Path, notes: &'n [Note]) -> Vec<&'n Note> {
         started = with(is_same_file);
     }
     // A new child process has its parent's note for a moment.
-    started.sort_by_key(|note| note.bind);
+    started.sort_cold_by_key(|note| note.bind);
     started.dedup_by_key(|note| note.bind);
     started
 }

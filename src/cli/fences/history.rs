@@ -17,6 +17,7 @@ use self::event::{Event, Kind};
 use self::line::{Line, Time, Unread, shown};
 use self::older::Older;
 use self::timeline::Timeline;
+use crate::base::cold::SortCold;
 use crate::cli::failed::{Failed, print};
 use crate::cli::text::{plain, table};
 use crate::observe::Progress;
@@ -46,7 +47,7 @@ pub(super) fn run(arguments: &Arguments, as_json: bool) -> Result<(), Failed> {
     }
     let logs = log.iter().map(|path| LogFile::read(path, resource));
     let mut logs = logs.collect::<Result<Vec<_>, _>>()?;
-    logs.sort_by_key(|log| log.span);
+    logs.sort_cold_by_key(|log| log.span);
     let end = logs.iter().filter_map(|log| log.span).map(|(_, to)| to).max();
     let end = end.ok_or_else(|| Failed::now("the log is empty; name its rotated files too"))?;
     let files: Vec<Value> = logs.iter().map(LogFile::json).collect();

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::{FenceIndex, Fenced, Mode, NamePattern};
 use crate::base::TokenFormat;
+use crate::base::cold::{CollectCold, SortCold};
 
 /// A part of the name of each resource that `fencegate verify` makes for a rule with `scope: transaction`.
 pub(crate) const OF_VERIFY: &str = "fencegate-verify-";
@@ -60,7 +61,7 @@ impl Forgetting {
         let (going, mut lasting): (Vec<_>, Vec<_>) =
             enforced.partition(|fence| fence.shape.forget_after.is_some());
         let mut passing: Vec<Passing> = going.iter().filter_map(Passing::of).collect();
-        passing.sort_by_key(|passing| Reverse(passing.pattern.fixed_bytes()));
+        passing.sort_cold_by_key(|passing| Reverse(passing.pattern.fixed_bytes()));
         let going = FenceIndex::of(going);
         lasting.retain(|fence| going.first_like(fence).is_some());
         Forgetting {
@@ -75,7 +76,7 @@ impl Forgetting {
 
     /// Each `forget_after` once.
     pub(crate) fn durations(&self) -> BTreeSet<Duration> {
-        self.passing.iter().map(|one| one.after).collect()
+        self.passing.iter().map(|one| one.after).collect_cold()
     }
 
     /// Each passing resource starts with exactly one of these. With `after`, each one that goes after this time.
@@ -85,7 +86,7 @@ impl Forgetting {
             .iter()
             .filter(|one| after.is_none_or(|after| after == one.after));
         let mut prefixes: Vec<&str> = chosen.map(|one| one.pattern.prefix()).collect();
-        prefixes.sort_unstable();
+        prefixes.sort_cold();
         prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
         prefixes
     }

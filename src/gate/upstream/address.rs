@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Conn;
 use super::route::{Route, Whereabouts};
+use crate::base::cold::SortCold;
 use crate::config::{Target, Upstream, Url};
 use crate::decide::proof::{Finding, NoProof};
 
@@ -111,7 +112,7 @@ impl Lookout<'_> {
             return Vec::new();
         };
         let mut addresses: Vec<IpAddr> = recorded.iter().flatten().copied().collect();
-        addresses.sort_unstable();
+        addresses.sort_cold();
         addresses.dedup();
         addresses.retain(|address| self.may_use(*address, present));
         let now = Instant::now();

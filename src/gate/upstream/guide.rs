@@ -9,6 +9,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
+use futures_util::future::join;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -69,7 +71,7 @@ impl Following {
         listener: &Arc<Listener>,
         process: Option<(&Arc<Metrics>, &Arc<Memos>)>,
         before: Option<&Following>,
-        search: impl FnOnce(Guide) -> Option<Search>,
+        search: &dyn Fn(Guide) -> Option<Search>,
     ) -> Following {
         let (metrics, memos) = process.unzip();
         before.inspect(|before| before.stop());
@@ -91,7 +93,7 @@ impl Following {
         let exchange = guide.kept.shared.clone().map(Shared::keep_exchanging);
         let task = search.map(|(search, runtime)| match exchange {
             Some(exchange) => runtime
-                .spawn(async { tokio::join!(exchange, search) })
+                .spawn(join(exchange, search).map(drop).boxed())
                 .abort_handle(),
             None => runtime.spawn(search).abort_handle(),
         });

@@ -43,7 +43,7 @@ async fn accept_all(listener: &TcpListener, port: &Arc<Port>) {
         match accepted {
             Ok((client, peer)) => {
                 let own = Arc::clone(port);
-                port.spawn(peer, async move { own.serve(client, peer).await });
+                port.spawn(peer, Box::pin(async move { own.serve(client, peer).await }));
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
             // The process has too many open files. Other connections may end meanwhile.

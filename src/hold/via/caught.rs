@@ -7,6 +7,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
+use futures_util::FutureExt;
 use socket2::{Domain, Socket};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -71,7 +72,7 @@ impl CaughtPorts {
             let _inside = self.runtime.enter();
             let handshake = Handshake { socket, peer, ttl };
             let serving = tcp_node::serve_if_reached(handshake, Arc::clone(&port), caught);
-            port.nodes.unless_ended(|| port.spawn(peer, serving));
+            port.nodes.unless_ended(|| port.spawn(peer, Box::pin(serving)));
         }
         connected
     }
@@ -90,7 +91,7 @@ impl CaughtPorts {
         socket: Arc<Socket>,
         then: impl FnOnce(bool) + Send + 'static,
     ) {
-        self.runtime.spawn(async move {
+        let deciding = async move {
             let connecting = async move {
                 // SAFETY: the socket owns its descriptor, and is never replaced.
                 let copy =
@@ -99,7 +100,8 @@ impl CaughtPorts {
                 socket.peer_addr().inspect_err(|_| drop(socket.take_error()))
             };
             then(connecting.await.is_ok());
-        });
+        };
+        self.runtime.spawn(deciding.boxed());
     }
 
     fn port(&mut self, caught: Caught) -> io::Result<Arc<Port>> {

@@ -15,10 +15,10 @@ use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ServerConfig, ServerConnection};
-use tokio::task::spawn_blocking;
 
 use super::opening::Link;
 use super::{Port, peer};
+use crate::net::task::spawn_blocking;
 use crate::net::{Session, Stream};
 use crate::wire::postgres::SSL_REQUEST;
 

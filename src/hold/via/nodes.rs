@@ -6,6 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -133,7 +134,7 @@ impl Port {
             connect_error: Mutex::default(),
             own_clients: Mutex::default(),
         });
-        accepting.spawn(accept(listener, Arc::clone(&port)));
+        accepting.spawn(accept(listener, Arc::clone(&port)).boxed());
         Ok(port)
     }
 }

@@ -10,6 +10,7 @@ use etcd_client::{
     Client, Error, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, ResponseHeader, Txn, TxnOp,
     TxnOpResponse, TxnResponse, WatchOptions, WatchStream,
 };
+use futures_util::FutureExt;
 use tokio::time::{Instant, timeout};
 
 use super::super::servers::{Members, PATIENCE, Pace};
@@ -23,7 +24,8 @@ use crate::base::clock::boot_now;
 use crate::clients::etcd::{self, Credentials, Login, needs_login};
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
-use crate::net::{ClientTls, Contents, Unfit};
+use crate::net::erased::{Answering, Erased, Question, erase};
+use crate::net::{ClientTls, Contents, Unfit, task};
 
 pub(super) struct Cluster {
     members: Members<Member>,
@@ -194,7 +196,10 @@ impl Cluster {
     }
 
     /// The first answer of any member. The request may arrive more than once.
-    async fn ask<T>(&self, question: impl AsyncFn(Client) -> Result<T, Error>) -> Result<T, Trouble> {
+    async fn ask<T: 'static>(
+        &self,
+        question: impl AsyncFn(Client) -> Result<T, Error>,
+    ) -> Result<T, Trouble> {
         self.race(Pace::Usual, question).await
     }
 
@@ -203,16 +208,28 @@ impl Cluster {
         self.last_connection.get()
     }
 
-    async fn race<T>(
+    async fn race<T: 'static>(
         &self,
         pace: Pace,
         question: impl AsyncFn(Client) -> Result<T, Error>,
     ) -> Result<T, Trouble> {
-        let asking = self.members.ask(pace, async |endpoint, member| {
+        let question = |client| erase(question(client));
+        self.race_erased(pace, &question).await.map(Erased::restore)
+    }
+
+    fn race_erased<'a>(
+        &'a self,
+        pace: Pace,
+        question: &'a Question<'_, Client, Error>,
+    ) -> Answering<'a, Trouble> {
+        let asking = self.members.ask(pace, async move |endpoint, member| {
             let (connection, slot) = (self.connection(endpoint, member).await?, &member.connection);
-            let answer = member.login.ask(&connection.client, &question).await;
+            let answer = member
+                .login
+                .ask(&connection.client, async |client| question(client).await)
+                .await;
             if answer.is_ok() && !self.is_checked.replace(true) {
-                tokio::spawn(timeout(CHECK_MAX, risks::check(connection.client.clone())));
+                task::spawn(timeout(CHECK_MAX, risks::check(connection.client.clone())).map(drop));
             }
             if answer.as_ref().err().is_none_or(|error| etcd_says(error, "")) {
                 self.last_connection.set(connection.number);
@@ -229,7 +246,7 @@ impl Cluster {
                 false => error.into(),
             })
         });
-        asking.await
+        Box::pin(asking)
     }
 
     /// The member's connection, or a new one, which connects with its first request.

@@ -13,6 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::PAUSE;
 use super::cluster::Cluster;
 use super::url_error::EtcdUrlError;
+use crate::base::cold::SortCold;
 use crate::base::pause::Pause;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
@@ -110,7 +111,7 @@ impl EtcdElection {
         let all = Some(GetOptions::new().with_prefix());
         let mut answer = self.etcd.get(self.prefix.as_ref(), all).await?;
         let mut keys = answer.take_kvs();
-        keys.sort_by_key(KeyValue::create_revision);
+        keys.sort_cold_by_key(KeyValue::create_revision);
         Ok(Snapshot {
             cluster_id: answer.header().map_or(0, ResponseHeader::cluster_id),
             revision: answer.header().map_or(0, ResponseHeader::revision),

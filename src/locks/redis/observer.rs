@@ -21,6 +21,7 @@ use super::settings::Risks;
 use super::target::Target;
 use super::url_error::RedisUrlError;
 use super::{Servers, hedge_delay};
+use crate::base::cold::SortCold;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::{LockState, Observer, replica};
 use crate::locks::warnings::warn;
@@ -247,7 +248,7 @@ async fn look_at_most(redlock: &Redlock, locks: &[String]) -> Result<Vec<Option<
 /// The key on which most servers agree, with the highest number that most servers have reached. A holder
 /// writes its number to most servers, and only a server that answered too late to count can have a higher one.
 fn agreed(mut seen: Vec<Seen>, majority: usize) -> Option<Seen> {
-    seen.sort_unstable();
+    seen.sort_cold();
     let most = seen
         .chunk_by(|a, b| a.key == b.key)
         .find(|same| same.len() >= majority)?;

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::time::timeout;
 use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher, Stat};
 
@@ -11,10 +10,12 @@ use super::link::Link;
 use super::queue::{Other, Queue, locks_around};
 use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, trouble_of};
+use crate::base::cold::SortCold;
 use crate::base::{Moment, Token};
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::warnings::warn;
 use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
+use crate::net::erased::join_all;
 
 pub(super) struct ZookeeperObserver {
     sessions: Sessions,
@@ -37,7 +38,7 @@ impl ZookeeperObserver {
     }
 
     /// Asks about the node of each lock, at a member that has caught up.
-    async fn ask_each<T>(
+    async fn ask_each<T: 'static>(
         &mut self,
         locks: &[String],
         question: impl AsyncFn(&Link, &str) -> Result<T, Error>,
@@ -102,7 +103,7 @@ impl ZookeeperObserver {
             let names = names.map(|path| &path[usize::from(!prefix.starts_with('/'))..]);
             locks.extend(names.filter(|name| name.starts_with(prefix)).map(str::to_owned));
         }
-        locks.sort_unstable();
+        locks.sort_cold();
         locks.dedup();
         Some(locks)
     }

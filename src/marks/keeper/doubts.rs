@@ -15,6 +15,7 @@ use self::interrupted::Interrupted;
 use super::Fence;
 use super::active::ActiveFence;
 use super::in_use::InUse;
+use crate::base::cold::SortCold;
 use crate::base::{Clock, Moment};
 use crate::decide::fence::{Key, Step};
 use crate::decide::proof::{Case, CaseRegistry, Finding, UncleanRun, Wait};
@@ -206,7 +207,7 @@ impl Doubts {
 
     fn remove_ends(&self, lost: &LostSession) {
         let mut ends = self.ends.lock();
-        ends.sort_unstable();
+        ends.sort_cold();
         for end in lost.ends.iter().rev() {
             if let Ok(at) = ends.binary_search(end) {
                 ends.remove(at);

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::Keeper;
 use super::active::ActiveFence;
+use crate::base::cold::CollectCold;
 use crate::decide::fence::Key;
 use crate::decide::proof::{LOST_RESOURCES_MAX, NameId};
 use crate::marks::ledger::Presence;
@@ -25,7 +26,7 @@ impl InUse {
     /// The ids of some of these resources: as many as fit into a small record.
     pub(super) fn ids_of(&self, keys: impl Iterator<Item = Key>) -> Vec<NameId> {
         let in_use = self.0.lock();
-        let ids: BTreeSet<NameId> = keys.filter_map(|key| in_use.get(&key).copied()).collect();
+        let ids: BTreeSet<NameId> = keys.filter_map(|key| in_use.get(&key).copied()).collect_cold();
         ids.into_iter().take(LOST_RESOURCES_MAX).collect()
     }
 

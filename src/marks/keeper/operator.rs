@@ -11,6 +11,7 @@ use super::fences::{Fences, is_away};
 use super::joining::MarkFetch;
 use super::reading::Reading;
 use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
+use crate::base::cold::CollectCold;
 use crate::base::{Clock, Token, TokenFormat};
 use crate::decide::fence::{Claim, Step};
 use crate::marks::ledger::{Audit, AuditEntry, Floor, Mark, StoreError};
@@ -105,8 +106,10 @@ impl Keeper {
         let names = self.fences.slow_names(prefix, after, limit + 1);
         let marks = self.ledger.scan(prefix, after, limit + 1)?;
         // The first `limit + 1` of both together are also among the first `limit + 1` of each.
-        let mut found: BTreeMap<String, Option<Mark>> =
-            names.into_iter().map(|name| (name.to_string(), None)).collect();
+        let mut found: BTreeMap<String, Option<Mark>> = names
+            .into_iter()
+            .map(|name| (name.to_string(), None))
+            .collect_cold();
         found.extend(marks.into_iter().map(|(name, mark)| (name, Some(mark))));
         let more = found.len() > limit;
         let page: Vec<(String, Option<Mark>)> = found.into_iter().take(limit).collect();

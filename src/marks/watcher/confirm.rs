@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Service, Task};
 use crate::base::Token;
+use crate::base::cold::SortCold;
 use crate::base::pause::Pause;
 use crate::locks::{LockState, Observer, Trouble};
 
@@ -41,7 +42,7 @@ pub async fn run(service: Arc<Service>, mut questions: mpsc::Receiver<Question>)
         }
         let _is_quiet = timeout(QUIET_MAX, questions.recv_many(&mut open, super::QUESTIONS_MAX)).await;
         open.retain(|question| !question.answer.is_closed());
-        open.sort_unstable_by(|a, b| a.lock.cmp(&b.lock));
+        open.sort_cold_by(|a, b| a.lock.cmp(&b.lock));
     }
 }
 
@@ -93,7 +94,7 @@ async fn judge(observer: &mut dyn Observer, open: &mut Vec<Question>) -> Result<
     };
     let (count, mut tokens): (_, Vec<Token>) =
         (same.len(), same.iter().map(|question| question.token).collect());
-    tokens.sort_unstable();
+    tokens.sort_cold();
     tokens.dedup();
     let Some(judging) = observer.judge(&same[0].lock, &tokens) else {
         return Ok(false);

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{PAGE, Service, Task};
 use crate::base::Token;
+use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::locks::{Changes, LockState, Observer, Trouble};
 use crate::marks::keeper::{CurrentKeeper, Keeper, LockNews};
@@ -73,7 +74,7 @@ async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
             .lock()
             .values()
             .flat_map(|resources| resources.keys().cloned())
-            .collect();
+            .collect_cold();
         loop {
             let page = keeper.list(service.config.names.resource_prefix(), after.as_deref(), PAGE);
             let page = page

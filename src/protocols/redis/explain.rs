@@ -146,7 +146,7 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
         .map_err(|error| format!("the async runtime can't be started: {error}"))?;
     let answered = runtime.block_on(async {
         let search = |guide| Some(super::follow::search(guide, settings));
-        let following = Following::start(&Arc::new(listener.clone()), None, None, search);
+        let following = Following::start(&Arc::new(listener.clone()), None, None, &search);
         following.primary().await.map_err(std::io::Error::other)?;
         let control = interactive_control(listener, Some(following.route()), settings);
         let table = control.table().await?;

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
 use super::{Admin, blocking};
+use crate::base::cold::CollectCold;
 use crate::base::time::rfc3339;
 use crate::base::{Token, TokenFormat};
 use crate::decide::crew::Want;
@@ -141,7 +142,7 @@ impl Fences {
         mut pending: BTreeMap<String, PendingChange>,
     ) -> Fences {
         let views = pending.values().map(view_of_pending).chain(views);
-        let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect();
+        let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect_cold();
         let fence = |(name, view)| Fence::explained(view, keeper, pending.remove(&name));
         Fences {
             fences: views.into_iter().take(LIMIT).map(fence).collect(),
@@ -153,7 +154,8 @@ impl Fences {
 /// The changes that wait for an active gate, by their resources. It blocks the thread.
 fn pending(admin: &Admin, prefix: &str, limit: usize) -> BTreeMap<String, PendingChange> {
     let all = admin.agent.iter().flat_map(|agent| agent.pending(prefix, limit));
-    all.map(|pending| (pending.resource.clone(), pending)).collect()
+    all.map(|pending| (pending.resource.clone(), pending))
+        .collect_cold()
 }
 
 #[derive(Deserialize, Debug)]

@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Admin;
+use crate::base::cold::SortCold;
 use crate::base::time::rfc3339;
 use crate::marks::ledger::etcd::{Member, MemberState};
 use crate::observe::instance;
@@ -71,7 +72,7 @@ pub(super) async fn list(State(admin): State<Admin>) -> Json<Value> {
     for gate in gates.iter_mut().filter(|gate| gate.this && !is_active) {
         (gate.state, gate.why) = ("standby", Some(why_standing_by(&admin)));
     }
-    gates.sort_by(|one, other| (&one.name, &one.since).cmp(&(&other.name, &other.since)));
+    gates.sort_cold_by(|one, other| (&one.name, &one.since).cmp(&(&other.name, &other.since)));
     Json(json!({ "active": mode, "gates": gates }))
 }
 

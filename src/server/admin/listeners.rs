@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 
 use super::problem::Problem;
 use super::{Admin, blocking, body};
+use crate::base::cold::{CollectCold, SortCold};
 use crate::config::Listener;
 use crate::gate::{AnyGate, Asked};
 
@@ -32,7 +33,7 @@ fn counters(gates: &Gates) -> Json<Value> {
             let decisions: Map<String, Value> = counters
                 .counts()
                 .map(|(name, count)| (name.to_owned(), count.into()))
-                .collect();
+                .collect_cold();
             rules.push(json!({
                 "listener": &*listener.name,
                 "name": rule.map(|rule| &*rule.name),
@@ -135,7 +136,7 @@ pub(super) async fn check_upstreams(State(admin): State<Admin>) -> Json<Value> {
         });
     }
     let mut found = probes.join_all().await;
-    found.sort_unstable_by_key(|(index, _)| *index);
+    found.sort_cold_by_key(|(index, _)| *index);
     let upstreams: Vec<Value> = found.into_iter().map(|(_, upstream)| upstream).collect();
     Json(json!({ "upstreams": upstreams }))
 }

@@ -14,6 +14,7 @@ use super::fences::{limit, understood};
 use super::problem::Problem;
 use super::remarks::remarked;
 use super::{Admin, blocking};
+use crate::base::cold::SortCold;
 use crate::base::time::rfc3339;
 use crate::observe::recent::{Cause, HandOver, RepeatedRefusal, Succession};
 use crate::observe::statement::{Raiser, Remarks};
@@ -44,7 +45,7 @@ pub(super) async fn refusals(
     blocking(move || {
         let mut found = admin.metrics.recent.refusals_with_remarks();
         found.retain(|(one, remarks)| query.selects(one, remarks));
-        found.sort_unstable_by_key(|(one, _)| (Reverse(one.last_ms), one.id));
+        found.sort_cold_by_key(|(one, _)| (Reverse(one.last_ms), one.id));
         let total = found.len();
         if total > limit && query.client.is_none() {
             thin_out(&mut found);
@@ -172,7 +173,7 @@ pub(super) async fn timelines(
                 .in_turns
                 .is_none_or(|wanted| wanted == one.timeline.in_turns().is_some())
         });
-        found.sort_unstable_by_key(|one| Reverse(one.timeline.hand_overs.last().map(|last| last.at_ms)));
+        found.sort_cold_by_key(|one| Reverse(one.timeline.hand_overs.last().map(|last| last.at_ms)));
         let shown: Vec<Value> = found.iter().take(limit).map(show_timeline).collect();
         Json(json!({ "timelines": shown, "total": found.len() }))
     })

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use self::poller::{Poller, Provers};
 use super::Failure;
 use super::succession::{One, successors};
+use crate::base::cold::CollectCold;
 use crate::config::Listener;
 use crate::decide::proof::{Reach, Wait};
 use crate::decide::rules::NamePattern;
@@ -168,7 +169,7 @@ impl State {
                 .map(|(_, fence)| NamePattern::of_fence(fence).to_string());
             let predecessors = successor.predecessors.iter().filter(|_| !forget_old_names);
             let former = predecessors.flat_map(|at| self.listeners[*at].2.iter().cloned());
-            own.chain(former).collect()
+            own.chain(former).collect_cold()
         });
         patterns.collect()
     }

@@ -26,6 +26,7 @@ pub(crate) use self::steps::{LockStep, Proxy, Start, shell};
 use self::tls::GateTls;
 pub(crate) use self::yaml::{Yaml, yaml};
 use super::guard::{Pattern, TableName};
+use crate::base::cold::SortCold;
 use crate::endpoint::Endpoint;
 
 pub(crate) struct Draft {
@@ -308,7 +309,7 @@ fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
     if jobs.is_empty() || jobs.iter().any(|jobs| jobs.addr().is_loopback()) {
         jobs.push(ip.into());
     }
-    jobs.sort_unstable();
+    jobs.sort_cold();
     jobs.dedup();
     Ok(ip)
 }

@@ -1,5 +1,7 @@
 //! A value that is written as YAML. A text stays a text, whatever characters it has.
 
+use crate::base::cold::CollectCold;
+
 #[derive(Clone)]
 pub(crate) enum Yaml {
     Text(String),
@@ -92,10 +94,12 @@ impl Yaml {
         match self {
             Yaml::Text(text) => text.replace("${", "$${").into(),
             Yaml::List(entries) => entries.iter().map(Yaml::as_written).collect(),
-            Yaml::Map(entries) => entries
-                .iter()
-                .map(|(key, value)| (*key, value.as_written()))
-                .collect(),
+            Yaml::Map(entries) => {
+                let members = entries
+                    .iter()
+                    .map(|(key, value)| (key.to_string(), value.as_written()));
+                serde_json::Value::Object(members.collect_cold())
+            }
             Yaml::Commented(value, _) => value.as_written(),
             Yaml::Absent => serde_json::Value::Null,
         }

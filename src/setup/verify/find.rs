@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use super::own_resource;
+use crate::base::cold::SortCold;
 use crate::base::percent::encoded_path;
 use crate::clients::aws;
 use crate::endpoint::{Endpoint, Reading, UrlError};
@@ -89,7 +90,7 @@ pub(crate) async fn find(trial: &Trial<'_>, search: &Search<'_>) -> Result<Vec<P
     for Place { gates, .. } in &mut places {
         let mut seen = HashSet::new();
         gates.retain(|gate| seen.insert(gate.url.address()));
-        gates.sort_by_key(|gate| gate.report().is_none_or(|report| report.is_standby));
+        gates.sort_cold_by_key(|gate| gate.report().is_none_or(|report| report.is_standby));
     }
     Ok(places)
 }

@@ -6,6 +6,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
+use crate::base::cold::SortCold;
 use crate::config::Url;
 use crate::gate::upstream::asking::{PollError, Polled};
 use crate::gate::upstream::guide::{Finding, Known, Server};
@@ -284,7 +285,7 @@ impl Memory {
 
     /// Two hosts take writes. After a quick switch-over, the answer of one may only be out of date.
     fn between(&mut self, hosts: &[Host], mut both: [usize; 2], present: Option<usize>) -> Option<Finding> {
-        both.sort_unstable();
+        both.sort_cold();
         let [one, other] = both.map(|at| &hosts[at]);
         let began = one.writable_since.max(other.writable_since);
         let is_confirmed = |host: &Host| host.polled.as_ref().map(|polled| polled.asked_at) >= began;

@@ -5,6 +5,7 @@
 
 use super::head::Head;
 use super::signed::covers;
+use crate::base::cold::SortCold;
 use crate::hold::DEFAULT_HEADER;
 use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented, is_holder};
 use crate::hold::via::Port;
@@ -61,7 +62,7 @@ fn together(name: Option<&str>, list: Option<&str>, own: &Presented) -> (Option<
         .flat_map(|list| list.split(','))
         .map(str::trim)
         .collect();
-    entries.sort_unstable();
+    entries.sort_cold();
     entries.dedup();
     (name.map(str::to_owned), Some(entries.join(",")))
 }

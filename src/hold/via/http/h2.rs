@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::net::Ipv4Addr;
 
+use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::handshake;
 use hyper::header::{COOKIE, HOST};
@@ -13,6 +14,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
 use crate::hold::via::opening::Link;
+use crate::net::task;
 
 pub(super) async fn serve(client: Link, port: u16) {
     client.stream.forgive();
@@ -47,6 +49,6 @@ async fn forward(
     socket.set_nodelay(true)?;
     let (mut sender, connection) = handshake(TokioIo::new(socket)).await?;
     // The task ends with the answer's body, or when the port is closed.
-    tokio::spawn(connection);
+    task::spawn(connection.map(drop));
     Ok(sender.send_request(Request::from_parts(head, body)).await?)
 }

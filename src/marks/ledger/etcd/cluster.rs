@@ -19,6 +19,7 @@ use super::history::{History, Origin};
 use super::member::Member;
 use super::settings::{DEADLINE, Settings};
 use super::values::Keys;
+use crate::net::erased::{Erased, erase};
 
 /// All members, and the keys that this instance uses there.
 pub(super) struct Cluster {
@@ -33,7 +34,7 @@ pub(super) struct Cluster {
 }
 
 /// An answer with a header, which says where it comes from.
-pub(super) trait Answer {
+pub(super) trait Answer: 'static {
     fn header(&self) -> Option<&ResponseHeader>;
 
     fn origin(&self) -> Result<Origin, Failure> {
@@ -168,7 +169,7 @@ impl Cluster {
     /// The same at one member.
     pub(super) async fn catch_up_at(&self, at: usize, deadline: Duration) -> Result<(), Failure> {
         let asking = self.ask_at(at, deadline, async |client| self.delete_nothing(client).await);
-        Box::pin(asking).await.map(drop)
+        asking.await.map(drop)
     }
 
     async fn delete_nothing(&self, mut client: Client) -> Result<DeleteResponse, etcd_client::Error> {
@@ -181,8 +182,7 @@ impl Cluster {
         T: Answer,
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        // The future is large, and each caller's future would be too.
-        Box::pin(self.ask_within(DEADLINE, request)).await
+        self.ask_within(DEADLINE, request).await
     }
 
     /// The same, with this time for each member.
@@ -235,11 +235,18 @@ impl Cluster {
 
     /// Sends one request to one member. If the login has expired, it logs in again and repeats the request,
     /// all within the deadline. The answer may be of any history.
-    pub(super) async fn on<T, F>(&self, at: usize, deadline: Duration, request: F) -> Result<T, Failure>
+    pub(super) async fn on<T: 'static, F>(
+        &self,
+        at: usize,
+        deadline: Duration,
+        request: F,
+    ) -> Result<T, Failure>
     where
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        self.members[at].ask(&self.settings, deadline, request).await
+        let request = |client| erase(request(client));
+        let answer = self.members[at].ask(&self.settings, deadline, &request).await;
+        answer.map(Erased::restore)
     }
 
     /// Notes that a member has another history, and gives the failure that says so.

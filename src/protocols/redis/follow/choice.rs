@@ -6,6 +6,7 @@
 use std::time::{Duration, Instant};
 
 use self::Unconfirmed::{Disputed, OlderEpoch, Promoting, TooFew};
+use crate::base::cold::SortCold;
 use crate::config::Url;
 
 /// What one Sentinel says.
@@ -68,7 +69,7 @@ impl Memory {
         now: Instant,
     ) -> Choice {
         let answers = views.len();
-        views.sort_by_key(|view| (&view.id, std::cmp::Reverse(view.epoch)));
+        views.sort_cold_by_key(|view| (&view.id, std::cmp::Reverse(view.epoch)));
         views.dedup_by_key(|view| &view.id);
         let listed = listed - (answers - views.len());
         let voters = views.iter().map(|view| view.voters).fold(listed, usize::max);

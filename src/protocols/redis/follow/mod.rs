@@ -7,6 +7,7 @@ mod server;
 
 use std::time::Instant;
 
+use futures_util::FutureExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
@@ -67,7 +68,7 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
                 .map(|(username, password)| User { username, password }),
             fallback: user.clone(),
         };
-        tasks.spawn(watch(sentinel, rhythm, (at, tell_view.clone())));
+        tasks.spawn(watch(sentinel, rhythm, (at, tell_view.clone())).boxed());
     }
     let mut views: Vec<Option<Result<View, PollError>>> = vec![None; service.hosts.len()];
     let mut candidate: Option<Candidate> = None;
@@ -95,7 +96,7 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
                 user: user.clone(),
             };
             let (mut task, answers) = (JoinSet::new(), (url.clone(), tell_role.clone()));
-            task.spawn(async move { keep_asking(&server, rhythm, &Notify::new(), answers).await });
+            task.spawn(async move { keep_asking(&server, rhythm, &Notify::new(), answers).await }.boxed());
             candidate = Some(Candidate {
                 url: url.clone(),
                 role: None,

@@ -22,6 +22,7 @@ pub(super) use self::survey::{Rights, Survey, Surveyed};
 use super::link::{OwnUser, connect, log_in};
 use super::run::{INFO, run_id};
 use super::settings::Settings;
+use crate::base::cold::SortCold;
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof, Session};
@@ -40,7 +41,7 @@ pub(super) async fn prove(
     let present = route.and_then(|route| route.server());
     let mut findings = vec![unprovable("this version can't read the session's record"); cases.len()];
     let mut servers = by_server(upstream, cases);
-    servers.sort_by_key(|(server, _)| Some(server) != present.as_ref());
+    servers.sort_cold_by_key(|(server, _)| Some(server) != present.as_ref());
     for (server, sessions) in servers {
         // A primary that was replaced may be frozen or busy for ever, and must not hold up the new one.
         let is_former = present.as_ref().is_some_and(|present| *present != server);

@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, KeyValue, Txn, TxnOp, TxnResponse, WatchFilterType, WatchOptions};
-use futures_util::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
@@ -18,6 +17,7 @@ use super::idle::Idleness;
 use super::membership::Membership;
 use super::values::{USE, mark_of, nested, none_below, revision_is};
 use crate::base::Token;
+use crate::base::cold::SortCold;
 use crate::base::pause::Pause;
 use crate::decide::crew::Level;
 use crate::decide::owner::Revision;
@@ -31,6 +31,7 @@ use crate::marks::ledger::etcd::jobs::WriterExit;
 use crate::marks::ledger::etcd::pages::{ReadError, SmallPages, latest};
 use crate::marks::ledger::etcd::settings::DEADLINE;
 use crate::marks::ledger::etcd::values::read_mark;
+use crate::net::erased::join_all;
 use crate::observe::paced;
 
 /// Never returns.
@@ -230,7 +231,7 @@ impl<'m> Sweeper<'m> {
         let (cluster, keys) = (&self.member.cluster, &self.member.cluster.keys);
         let mut held = HeldFloors::read(cluster, 0).await?;
         let (before, width) = (held.floors.clone(), fitting(due, GROUP));
-        due.sort_unstable_by_key(|mark| mark.token);
+        due.sort_cold_by_key(|mark| mark.token);
         let mut untested = std::mem::take(due);
         while !untested.is_empty() {
             let highest = untested.split_off(untested.len().saturating_sub(width));

@@ -9,6 +9,7 @@ use super::acts::Subject;
 use super::link::Pending;
 use super::membership::Membership;
 use super::seats::why_waiting;
+use crate::base::cold::SortCold;
 use crate::decide::owner::Revision;
 
 /// Sends the first `limit` changes of resources whose names start with `prefix`. It sends nothing if etcd fails.
@@ -23,7 +24,7 @@ pub(super) async fn tell(
         let names = roster.wants.values().map(|wanted| &wanted.resource);
         names.filter(|name| name.starts_with(&prefix)).cloned().collect()
     };
-    names.sort_unstable();
+    names.sort_cold();
     names.truncate(limit);
     let mut all = Vec::new();
     for names in names.chunks(AT_ONCE) {
