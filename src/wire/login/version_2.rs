@@ -10,7 +10,6 @@ use ring::hmac::{self, HMAC_SHA1_FOR_LEGACY_USE_ONLY};
 
 use super::canonical::{is_of_amazon, loses_a_field};
 use super::{Flaw, INCOMPLETE, Request};
-use crate::base::cold::SortCold;
 
 pub(crate) struct UrlOfVersion2<'a> {
     pub(crate) access_key: Cow<'a, str>,
@@ -72,7 +71,7 @@ fn write_fields(out: &mut Vec<u8>, request: Request<'_>) -> Result<(), Flaw> {
 fn write_resource(out: &mut Vec<u8>, request: Request<'_>) -> Result<(), Flaw> {
     out.extend(request.target.bytes().take_while(|byte| *byte != b'?'));
     let mut parameters = Vec::from_iter(request.parameters());
-    parameters.sort_cold_by_key(|(name, _)| *name);
+    parameters.sort_by_key(|(name, _)| *name);
     let mut separator = b'?';
     for (name, value) in parameters {
         let value = Vec::from_iter(percent_decode_str(&value.replace('+', " ")));
