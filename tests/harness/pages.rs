@@ -20,7 +20,8 @@ pub fn page(path: &str) -> String {
 
 /// The manual, the changelog and the pages for contributors, with their texts.
 pub fn all() -> Vec<(String, String)> {
-    let mut paths = Vec::from(["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(String::from));
+    let mut paths =
+        Vec::from(["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"].map(String::from));
     for folder in [
         "docs/",
         "contributing/",

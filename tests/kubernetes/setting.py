@@ -9,7 +9,8 @@ import traceback
 from pathlib import Path
 
 REPOSITORY = Path(__file__).resolve().parents[2]
-CHART = REPOSITORY / "packaging/helm/fencegate"
+# FENCEGATE_CHART names a packaged chart.
+CHART = Path(os.environ.get("FENCEGATE_CHART", REPOSITORY / "packaging/helm/fencegate"))
 TARGET = Path(os.environ.get("CARGO_TARGET_DIR", REPOSITORY / "target")).resolve()
 FENCEGATE = Path(os.environ.get("FENCEGATE_BIN", TARGET / "debug/fencegate")).resolve()
 # A tmpfs inside the sandbox.
