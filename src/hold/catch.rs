@@ -35,6 +35,7 @@ use super::via::CaughtPorts;
 use super::{LOST, Stop};
 use crate::base::addresses::Addresses;
 use crate::endpoint::{Endpoint, Protocol};
+use crate::net::task::SpawnBoxed;
 
 /// `ADDRESS[,ADDRESS…]=URL`
 pub(super) struct Catch {
@@ -95,7 +96,7 @@ impl Catcher {
         let (started, children) = channel();
         let (installed, listener) = channel();
         let (ports, opened) = channel();
-        thread::Builder::new().spawn(move || {
+        thread::Builder::new().spawn_boxed(move || {
             let _the_caller_waits = installed.send(filter::install(&program));
             for mut command in to_start {
                 let _the_caller_waits = started.send(command.spawn());
@@ -108,7 +109,7 @@ impl Catcher {
         };
         let shared = findings.clone();
         // It serves until the process ends, because a job that is being ended still makes other connections.
-        thread::Builder::new().spawn(move || {
+        thread::Builder::new().spawn_boxed(move || {
             if let Ok(ports) = opened.recv() {
                 Supervisor::new(table, allowed, sockets, ports, shared).serve(&calls);
             }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::Wanted;
 use crate::base::url::Redactor;
 use crate::locks::warnings;
+use crate::net::task::SpawnBoxed;
 
 enum Line {
     Text(String),
@@ -21,7 +22,7 @@ static HIDDEN: OnceLock<Vec<Redactor>> = OnceLock::new();
 static LINES: LazyLock<SyncSender<Line>> = LazyLock::new(|| {
     let (lines, to_write) = sync_channel(LINES_MAX);
     // If the system gives no thread, the messages are lost.
-    let _thread = thread::Builder::new().spawn(move || {
+    let _thread = thread::Builder::new().spawn_boxed(move || {
         for line in to_write {
             match line {
                 Line::Text(text) => drop(std::io::stderr().write_all(text.as_bytes())),

@@ -12,7 +12,7 @@ pub(crate) struct Erased(Box<dyn Any>);
 /// The wait for such an answer.
 pub(crate) type Answering<'a, E> = LocalBoxFuture<'a, Result<Erased, E>>;
 
-/// It can be asked several times, each time over a connection `C`.
+/// It can be asked several times, each time of a server `C`.
 pub(crate) type Question<'a, C, E> = dyn Fn(C) -> Answering<'a, E> + 'a;
 
 impl Erased {
@@ -41,6 +41,27 @@ where
         erased.push(future.map(|output| Erased(Box::new(output))).boxed_local());
     }
     futures_util::future::join_all(erased).map(restore_all)
+}
+
+/// The same for futures that may move to another thread.
+pub(crate) fn join_all_send<'a, F>(
+    futures: impl IntoIterator<Item = F>,
+) -> impl Future<Output = Vec<F::Output>> + Send + 'a
+where
+    F: Future<Output: Send + 'static> + Send + 'a,
+{
+    let mut erased = Vec::new();
+    for future in futures {
+        erased.push(
+            future
+                .map(|output| Box::new(output) as Box<dyn Any + Send>)
+                .boxed(),
+        );
+    }
+    futures_util::future::join_all(erased).map(|outputs| {
+        let restore = |output: Box<dyn Any + Send>| Erased(output).restore();
+        outputs.into_iter().map(restore).collect()
+    })
 }
 
 fn restore_all<T: 'static>(answers: Vec<Erased>) -> Vec<T> {

@@ -10,6 +10,7 @@ mod duplex;
 pub(crate) mod erased;
 pub mod linger;
 pub(crate) mod race;
+pub(crate) mod reply;
 mod session;
 mod slow_reader;
 mod splice_pipe;

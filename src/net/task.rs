@@ -1,15 +1,47 @@
-//! Runtimes, and tasks off the path of a request. tokio's code for a task is compiled once for each type of
-//! future, so these functions erase the type.
+//! Runtimes, threads, and tasks off the path of a request. The code that starts one is compiled again for each type of
+//! future or closure, so these functions erase the type.
 
 use std::any::Any;
+use std::{io, thread};
 
 use futures_util::FutureExt;
-use tokio::runtime::{Builder, Runtime};
+use futures_util::future::LocalBoxFuture;
+use tokio::runtime::Builder;
 use tokio::task::{JoinError, JoinHandle};
 
 /// A runtime that runs on the thread that blocks on it.
-pub(crate) fn runtime() -> std::io::Result<Runtime> {
-    Builder::new_current_thread().enable_all().build()
+#[derive(Debug)]
+pub(crate) struct Runtime(tokio::runtime::Runtime);
+
+pub(crate) fn runtime() -> io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().build().map(Runtime)
+}
+
+impl Runtime {
+    pub(crate) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut output = None;
+        self.run(work.map(|done| output = Some(done)).boxed_local());
+        output.expect("the work has ended")
+    }
+
+    fn run(&self, work: LocalBoxFuture<'_, ()>) {
+        self.0.block_on(work);
+    }
+
+    /// Doesn't wait for the threads that may block.
+    pub(crate) fn shutdown_background(self) {
+        self.0.shutdown_background();
+    }
+}
+
+pub(crate) trait SpawnBoxed {
+    fn spawn_boxed(self, work: impl FnOnce() + Send + 'static) -> io::Result<thread::JoinHandle<()>>;
+}
+
+impl SpawnBoxed for thread::Builder {
+    fn spawn_boxed(self, work: impl FnOnce() + Send + 'static) -> io::Result<thread::JoinHandle<()>> {
+        self.spawn(Box::new(work) as Box<dyn FnOnce() + Send>)
+    }
 }
 
 pub(crate) fn spawn(work: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {

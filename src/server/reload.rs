@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::succession::{replaced_by, with_successors};
+use crate::base::cold::CollectCold;
 use crate::config::means_the_same;
 use crate::decide::rules::{FenceIndex, Fenced, Kinds, Misfits, Mode};
 use crate::gate::Config;
@@ -27,10 +28,9 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
     }
     let (before, after) = (by_key(before), by_key(after));
     let keys = before.keys().chain(after.keys()).copied();
-    let changed: BTreeSet<&String> = keys
-        .filter(|key| !means_the_same(key, before.get(key).copied(), after.get(key).copied()))
-        .collect();
-    changed.into_iter().cloned().collect()
+    let changed = keys.filter(|key| !means_the_same(key, before.get(key).copied(), after.get(key).copied()));
+    let changed: BTreeSet<String> = changed.cloned().collect_cold();
+    changed.into_iter().collect()
 }
 
 /// Refuses changes of keys that can't change while the process runs.
@@ -132,7 +132,7 @@ fn weakened_rules(before: &Config, after: &Config) -> BTreeSet<String> {
                 new.shape.as_str()
             )
         })
-        .collect()
+        .collect_cold()
 }
 
 /// Refuses a new kind of token for a resource, because lock holders with the old kind may still be under way.

@@ -8,7 +8,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -17,6 +16,7 @@ use super::route::{Route, Whereabouts};
 use crate::base::cold::SortCold;
 use crate::config::{Target, Upstream, Url};
 use crate::decide::proof::{Finding, NoProof};
+use crate::net::erased::join_all_send;
 
 /// Looks for recorded sessions of one server of the configuration.
 pub(crate) struct Lookout<'a> {
@@ -72,10 +72,10 @@ impl Lookout<'_> {
     ///
     /// If an address says nothing about a session, the name is tried: this gate may reach the same server in
     /// another way than the gate that has made the record.
-    pub(crate) async fn look<F: Future<Output = Vec<Finding>>>(
+    pub(crate) async fn look<F: Future<Output = Vec<Finding>> + Send>(
         &self,
         recorded: &[Option<IpAddr>],
-        ask: impl Fn(Visit) -> F,
+        ask: impl Fn(Visit) -> F + Sync,
     ) -> Vec<Finding> {
         let present = match recorded.iter().any(Option::is_some) {
             true => addresses_of(&self.server.url).await,
@@ -83,7 +83,7 @@ impl Lookout<'_> {
         };
         let mut findings: Vec<Option<Finding>> = vec![None; recorded.len()];
         let visits = self.visits(recorded, &present).into_iter();
-        let visited = join_all(visits.map(|(visit, deadline)| self.visit(visit, deadline, &ask))).await;
+        let visited = join_all_send(visits.map(|(visit, deadline)| self.visit(visit, deadline, &ask))).await;
         for (place, finding) in visited.into_iter().flatten() {
             findings[place] = Some(finding);
         }

@@ -3,7 +3,7 @@
 //! Other clients get none. With TLS they would tell the server that they could bind their login to it, and a server
 //! that has TLS itself takes that for an attack. Nor can the job's URL turn TLS off: scripts append their own query.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -47,7 +47,8 @@ pub(super) async fn offer_tls(mut client: Link, port: &Port) -> io::Result<Link>
 }
 
 fn has_lib_pq(program: &File) -> io::Result<bool> {
-    static KNOWN: Mutex<BTreeMap<(u64, u64, i64), bool>> = Mutex::new(BTreeMap::new());
+    type FileId = (u64, u64, i64);
+    static KNOWN: LazyLock<Mutex<HashMap<FileId, bool>>> = LazyLock::new(Mutex::default);
     let file = program.metadata()?;
     let mut known = KNOWN.lock();
     let key = (file.dev(), file.ino(), file.ctime_nsec());

@@ -137,10 +137,11 @@ impl Memos {
     }
 
     pub(crate) fn all(&self) -> Result<MemoEntries, MemoError> {
-        Memo::ALL
-            .into_iter()
-            .map(|memo| Ok((memo, self.read(memo)?)))
-            .collect()
+        let mut all = MemoEntries::new();
+        for memo in Memo::ALL {
+            all.insert(memo, self.read(memo)?);
+        }
+        Ok(all)
     }
 
     /// Adds the entries of another store. So the user of a memo must expect several entries about one thing.

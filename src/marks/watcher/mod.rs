@@ -27,7 +27,7 @@ use crate::base::Token;
 use crate::config::LockService;
 use crate::locks::{Observer, Trouble};
 use crate::marks::keeper::{CurrentKeeper, Issuers, Keeper};
-use crate::net::task;
+use crate::net::task::{self, SpawnBoxed};
 use crate::observe::Metrics;
 
 /// The thread for the lock services of one configuration. It ends when this is dropped.
@@ -139,8 +139,8 @@ fn spawn(
     let (start, mut started) = mpsc::channel(1);
     let thread = std::thread::Builder::new()
         .name("fencegate-locks".into())
-        .spawn(move || {
-            LocalSet::new().block_on(&runtime, async {
+        .spawn_boxed(move || {
+            runtime.block_on(LocalSet::new().run_until(async {
                 started.recv().await?;
                 for (service, questions) in work {
                     if service.config.watch || service.config.confirm {
@@ -154,7 +154,7 @@ fn spawn(
                     }
                 }
                 started.recv().await
-            });
+            }));
             // A name lookup that hangs must not delay a reload or a stop.
             runtime.shutdown_background();
         })?;

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 use super::Service;
 use super::survey::above;
 use crate::base::Token;
+use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::locks::{LockState, Observer};
 use crate::marks::keeper::{CurrentKeeper, Keeper};
@@ -143,7 +144,7 @@ async fn look(
     let before: BTreeMap<_, _> = names
         .iter()
         .filter_map(|name| evidence.suspects.remove_entry(name))
-        .collect();
+        .collect_cold();
     for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
         let ceiling = ceiling.or(own);
         let suspect = before.get(&resource).copied().unwrap_or_default();

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 
 use tokio::net::lookup_host;
 
+use crate::base::cold::{CollectCold, SortCold};
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
 use crate::hold::{NoReport, Question};
@@ -69,17 +70,20 @@ pub(super) async fn with_peers(
     servers: &[String],
     sentinels: &[String],
 ) -> io::Result<Vec<IpAddr>> {
-    let mut allowed = BTreeSet::from([gate]);
+    let mut allowed = vec![gate];
     for peer in servers.iter().filter(|_| servers.len() > 1).chain(sentinels) {
         allowed.extend(lookup_host(peer).await?.map(|address| address.ip()));
     }
-    Ok(allowed.into_iter().collect())
+    allowed.sort_cold();
+    allowed.dedup();
+    Ok(allowed)
 }
 
 /// A lock-down that leaves these servers open only to these addresses. `servers` has `HOST:PORT`, or several with commas.
 /// One call of `nft` changes all or nothing, and each port has a chain that a second run replaces.
 pub(super) fn firewall(servers: &str, allowed: &[IpAddr]) -> String {
-    let ports = BTreeSet::from_iter(servers.split(',').filter_map(|server| server.rsplit(':').next()));
+    let ports = servers.split(',').filter_map(|server| server.rsplit(':').next());
+    let ports: BTreeSet<&str> = ports.collect_cold();
     let mut commands = vec!["add table inet fencegate".to_owned()];
     for port in ports {
         let chain = format!("inet fencegate port_{port}");

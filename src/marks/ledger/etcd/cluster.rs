@@ -19,7 +19,7 @@ use super::history::{History, Origin};
 use super::member::Member;
 use super::settings::{DEADLINE, Settings};
 use super::values::Keys;
-use crate::net::erased::{Erased, erase};
+use crate::net::erased::{Erased, Question, erase};
 
 /// All members, and the keys that this instance uses there.
 pub(super) struct Cluster {
@@ -191,9 +191,15 @@ impl Cluster {
         T: Answer,
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
+        let request = &request;
+        let ask_at = |at| erase(self.ask_at(at, deadline, request));
+        self.ask_in_turn(&ask_at).await.map(Erased::restore)
+    }
+
+    async fn ask_in_turn(&self, ask_at: &Question<'_, usize, Failure>) -> Result<Erased, Failure> {
         let (first, mut failure) = (self.preferred(), None);
         for at in self.order() {
-            let found = match self.ask_at(at, deadline, &request).await {
+            let found = match ask_at(at).await {
                 Ok(answer) => {
                     self.prefer(first, at);
                     self.answered(at);

@@ -252,7 +252,7 @@ impl Lifecycle {
             }
             WriterExit::Closed(reply, result) => {
                 self.status.lock().role = Role::Closed;
-                let _gone = reply.send(result);
+                reply.send(result);
                 false
             }
         }

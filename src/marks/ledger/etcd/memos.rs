@@ -2,7 +2,6 @@
 //! nothing of what the agent knows about etcd.
 
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, sync_channel};
 
 use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, TxnResponse};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -14,11 +13,12 @@ use super::history::History;
 use super::settings::DEADLINE;
 use super::values::Keys;
 use crate::marks::ledger::memos::{Memo, MemoEntries, Memos, Place, PlaceError, decode};
+use crate::net::reply::{ReplyTo, reply_channel};
 
 struct InEtcd {
     keys: Keys,
     /// [`Memos`] makes one request at a time.
-    requests: UnboundedSender<(Txn, SyncSender<Result<TxnResponse, Failure>>)>,
+    requests: UnboundedSender<(Txn, ReplyTo<Result<TxnResponse, Failure>>)>,
 }
 
 /// The memos, and what starts their task on the agent's thread. The task ends with that thread.
@@ -29,7 +29,7 @@ pub(super) fn open(cluster: Arc<Cluster>) -> (Memos, impl FnOnce() + Send) {
     let start = move || {
         crate::net::task::spawn_local(async move {
             while let Some((transaction, reply)) = queue.recv().await {
-                let _gone = reply.send(Box::pin(transact(&cluster, &transaction)).await);
+                reply.send(Box::pin(transact(&cluster, &transaction)).await);
             }
         });
     };
@@ -74,7 +74,7 @@ async fn transact(cluster: &Cluster, transaction: &Txn) -> Result<TxnResponse, F
 
 impl InEtcd {
     fn ask(&self, transaction: Txn) -> Result<TxnResponse, PlaceError> {
-        let (reply, answer) = sync_channel(1);
+        let (reply, answer) = reply_channel();
         drop(self.requests.send((transaction, reply)));
         match answer.recv().map_err(|_| "the store is closed")? {
             Err(Failure::RequestTooLarge) => {

@@ -31,12 +31,10 @@ mod version;
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
@@ -59,7 +57,8 @@ use super::{
     AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, Memos, NamedMarks, Presence,
     Sessions, StoreError,
 };
-use crate::net::task;
+use crate::net::reply::{ReplyTo, reply_channel};
+use crate::net::task::{self, Runtime, SpawnBoxed};
 
 /// A change of the ownership. Events come in the order in which they happen.
 pub enum Event {
@@ -336,7 +335,7 @@ fn spawn<F: Future<Output = ()>>(
         .name("fencegate-etcd".into())
         // A build without optimization keeps several copies of etcd's large client on the stack.
         .stack_size(16 * 1024 * 1024)
-        .spawn(move || tokio::task::LocalSet::new().block_on(&runtime, work()))
+        .spawn_boxed(move || runtime.block_on(tokio::task::LocalSet::new().run_until(work())))
         .map_err(|error| OpenError::Failed(format!("the store's thread can't be started: {error}")))
 }
 
@@ -374,11 +373,14 @@ impl EtcdLedger {
         self.tenure.overlap_length
     }
 
-    fn ask<T>(&self, job: impl FnOnce(SyncSender<Result<T, StoreError>>) -> Job) -> Result<T, StoreError> {
+    fn ask<T: 'static>(
+        &self,
+        job: impl FnOnce(ReplyTo<Result<T, StoreError>>) -> Job,
+    ) -> Result<T, StoreError> {
         if self.tenure.over().is_some() {
             return Err(StoreError::NotOwner);
         }
-        let (reply, answer) = sync_channel(1);
+        let (reply, answer) = reply_channel();
         self.jobs.send(job(reply)).map_err(|_| StoreError::NotOwner)?;
         answer.recv().unwrap_or(Err(StoreError::NotOwner))
     }

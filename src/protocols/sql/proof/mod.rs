@@ -140,11 +140,15 @@ impl From<End> for Unanswered {
 
 /// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`, to the given
 /// database or else to the usual one. It gets the server's URL in the configuration, and where to connect.
-pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output = Result<L, PollError>>>(
+pub(crate) async fn prove<
+    D: SessionQueries,
+    L: SqlConnection,
+    F: Future<Output = Result<L, PollError>> + Send,
+>(
     (upstream, route): (&Upstream, Option<&Arc<Route>>),
     cases: &[Arc<Case>],
     cover: &Cover,
-    open: impl Fn(&Url, &Upstream, Option<&str>) -> F,
+    open: impl Fn(&Url, &Upstream, Option<&str>) -> F + Sync,
 ) -> Vec<Finding> {
     let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect();
     let is_at = |at: usize, server: &Url| {

@@ -1,7 +1,6 @@
 //! The changes of marks that wait for a gate, for operators. Any gate can tell them, also one that has no part in them.
 
 use std::rc::Rc;
-use std::sync::mpsc::SyncSender;
 
 use etcd_client::Txn;
 
@@ -11,14 +10,10 @@ use super::membership::Membership;
 use super::seats::why_waiting;
 use crate::base::cold::SortCold;
 use crate::decide::owner::Revision;
+use crate::net::reply::ReplyTo;
 
 /// Sends the first `limit` changes of resources whose names start with `prefix`. It sends nothing if etcd fails.
-pub(super) async fn tell(
-    member: Rc<Membership>,
-    prefix: String,
-    limit: usize,
-    reply: SyncSender<Vec<Pending>>,
-) {
+pub(super) async fn tell(member: Rc<Membership>, prefix: String, limit: usize, reply: ReplyTo<Vec<Pending>>) {
     let mut names: Vec<String> = {
         let roster = member.roster.borrow();
         let names = roster.wants.values().map(|wanted| &wanted.resource);
@@ -33,7 +28,7 @@ pub(super) async fn tell(
         };
         all.extend(part);
     }
-    let _gone = reply.send(all);
+    reply.send(all);
 }
 
 async fn read(member: &Membership, names: &[String]) -> Option<Vec<Pending>> {

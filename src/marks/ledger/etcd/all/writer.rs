@@ -210,7 +210,7 @@ impl TransactionWriter {
                 spawn_local(pending::tell(Rc::clone(&self.member), prefix, limit, reply));
             }
             Order::Declare(declared, reply) => {
-                let _gone = reply.send(self.record.declare(&self.member, &mut self.turn, declared).await);
+                reply.send(self.record.declare(&self.member, &mut self.turn, declared).await);
             }
         }
     }
