@@ -8,7 +8,7 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, Error};
 
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::config::some_duration;
 use crate::hold::{self, DEFAULT_HEADER, Options, Wanted};
 
@@ -136,7 +136,7 @@ impl Locks {
         let mut all: Vec<_> = ["lock", "barrier", "follow"]
             .into_iter()
             .flat_map(given)
-            .collect();
+            .collect_cold();
         if let [(at, ..)] = &mut all[..] {
             // The names of a single URL may also stand before it.
             *at = 0;

@@ -26,6 +26,7 @@ pub(crate) use self::process::split_words;
 pub(crate) use self::role::{NoKeys, Role};
 pub(crate) use self::source::{KeysError, Source};
 pub(crate) use self::web_identity::{StsUrl, WebIdentity};
+use crate::base::cold::CollectCold;
 use crate::base::percent::encoded;
 
 pub(crate) struct Keys {
@@ -135,7 +136,7 @@ impl Keys {
                 .as_ref()
                 .iter()
                 .map(|byte| format!("{byte:02x}"))
-                .collect::<String>()
+                .collect_cold::<String>()
         };
         move |chunk| {
             last = calculate_signature(
@@ -197,6 +198,6 @@ impl Keys {
         Ok(fields
             .iter()
             .map(|field| (field.name(), field.value().to_owned()))
-            .collect())
+            .collect_cold())
     }
 }

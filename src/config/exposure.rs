@@ -4,6 +4,7 @@ use serde_json::Value as Json;
 
 use super::listener::{Configured, Listener};
 use super::reader::{Reader, assemble};
+use crate::base::cold::CollectCold;
 
 /// A listener with the values of its keys.
 struct Examined<'c> {
@@ -19,7 +20,7 @@ pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
             listener: &one.listener,
             keys,
         })
-        .collect();
+        .collect_cold();
     for (at, one) in all.iter().enumerate() {
         let warnings = [
             one.lent_login(),

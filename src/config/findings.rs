@@ -2,7 +2,7 @@
 //! are limited: through aliases, one mistake can appear a million times.
 
 use super::problem::{At, Problem};
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 
 /// Messages with their places. It keeps the first `MAX` of them.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl<const MAX: usize> Findings<MAX> {
             at: Some(at),
             message,
         };
-        self.kept.into_iter().map(problem).collect()
+        self.kept.into_iter().map(problem).collect_cold()
     }
 }
 

@@ -89,6 +89,7 @@ pub(crate) use self::units::means_the_same;
 
 use self::hint::Protocols;
 use self::process::ProcessKeys;
+use crate::base::cold::CollectCold;
 use crate::base::encoding::Encoding;
 use crate::decide::rules::Fenced;
 
@@ -210,7 +211,7 @@ fn parse_with<S>(
     protocols: &[&ProtocolEntry<S>],
 ) -> Loaded<S> {
     reader.protocols = Protocols {
-        all: protocols.iter().map(|one| (one.word, one.keys)).collect(),
+        all: protocols.iter().map(|one| (one.word, one.keys)).collect_cold(),
         present: None,
     };
     reader.file = file.into();
@@ -222,7 +223,7 @@ fn parse_with<S>(
     match config {
         Some(config) if reader.problems.is_empty() => {
             let warnings = reader.warnings.in_order(file, "warnings");
-            let texts: Arc<[String]> = warnings.iter().map(Problem::to_string).collect();
+            let texts: Arc<[String]> = warnings.iter().map(Problem::to_string).collect_cold();
             for one in &config.listeners {
                 one.listener.all_warnings.get_or_init(|| Arc::clone(&texts));
             }
@@ -254,7 +255,7 @@ fn read_root<S>(
         .iter()
         .flat_map(|one| &one.fences)
         .map(|(_, fence)| fence)
-        .collect();
+        .collect_cold();
     Some(Config {
         locks: locks::check(reader, keys.locks.as_deref().unwrap_or_default(), &fences),
         store: keys.store,

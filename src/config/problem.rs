@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::base::cold::CollectCold;
+
 /// A place in a file. The first line is 1, and the first character is in column 1.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct At {
@@ -43,7 +45,7 @@ pub struct Problems(pub Vec<Problem>);
 
 impl fmt::Display for Problems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines: Vec<String> = self.0.iter().map(Problem::to_string).collect();
+        let lines: Vec<String> = self.0.iter().map(Problem::to_string).collect_cold();
         f.write_str(&lines.join("\n"))
     }
 }

@@ -25,7 +25,7 @@ pub fn json_schema<S>(protocols: &[&ProtocolEntry<S>]) -> String {
     let each: Vec<Json> = protocols
         .iter()
         .map(|one| section(&keys_of(one.word, one.about, one.keys)))
-        .collect();
+        .collect_cold();
     whole["properties"]["listeners"]["items"] = json!({ "anyOf": each });
     whole["$schema"] = "https://json-schema.org/draft/2020-12/schema".into();
     whole["title"] = "fencegate".into();
@@ -38,12 +38,12 @@ fn section(keys: &[Key]) -> Json {
     let properties: Map<String, Json> = keys
         .iter()
         .map(|key| (key.name.into(), described(key)))
-        .collect_cold();
+        .collect_ordered();
     let required = keys.iter().filter(|key| key.required);
     json!({
         "type": "object",
         "properties": properties,
-        "required": required.map(|key| key.name).collect::<Vec<_>>(),
+        "required": required.map(|key| key.name).collect_cold::<Vec<_>>(),
         "additionalProperties": false,
     })
 }
@@ -91,7 +91,9 @@ fn scalar(form: Form) -> Json {
         }
         Form::OneOf(words) => {
             let typed = words.iter().map(|word| form.show(word));
-            let all: Vec<Json> = typed.chain(words.iter().map(|word| (*word).into())).collect();
+            let all: Vec<Json> = typed
+                .chain(words.iter().map(|word| (*word).into()))
+                .collect_cold();
             json!({ "anyOf": [{ "enum": all }, any_case(words)] })
         }
     }
@@ -109,7 +111,9 @@ fn any_case(words: &[&str]) -> Json {
         false => c.to_string(),
     };
     let words = words.iter().flat_map(|word| synonyms(word));
-    let words: Vec<String> = words.map(|word| word.chars().map(letter).collect()).collect();
+    let words: Vec<String> = words
+        .map(|word| word.chars().map(letter).collect_cold())
+        .collect_cold();
     text(&words.join("|"))
 }
 
@@ -169,7 +173,7 @@ fn written(key: &Key) -> String {
                 .iter()
                 .filter(|key| below(&key.shape).is_none())
                 .map(|key| format!("{}: {}", key.name, written(key)))
-                .collect();
+                .collect_cold();
             format!("{{ {} }}", keys.join(", "))
         }
         (Some(text), _, shape) | (None, Some(text), shape) => quoted(text, shape),

@@ -16,6 +16,7 @@ use super::problem::At;
 use super::shape::Key;
 use super::tree::{Entry, Node, Value};
 use super::url_options::UrlTls;
+use crate::base::cold::CollectCold;
 use crate::decide::rules::Guards;
 
 /// What stands behind a key, or one entry of a list.
@@ -184,7 +185,7 @@ impl Reader {
 
     /// Forgets the values of these keys, because they have no effect here.
     pub(super) fn hide(&mut self, places: &Places, names: &[&str]) {
-        let paths: Vec<String> = names.iter().map(|name| places.path(name)).collect();
+        let paths: Vec<String> = names.iter().map(|name| places.path(name)).collect_cold();
         self.shown.retain(|(path, _)| !paths.contains(path));
     }
 
@@ -214,7 +215,7 @@ impl Reader {
 
     /// Reads one of these words in any letter case, and returns what it means.
     pub(super) fn choose<T: Copy>(&mut self, item: &Item<'_>, words: &[(&str, T)]) -> Option<T> {
-        let all: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
+        let all: Vec<&str> = words.iter().map(|(word, _)| *word).collect_cold();
         self.position_among(item, &all).map(|at| words[at].1)
     }
 
@@ -248,7 +249,7 @@ impl Reader {
                 let entry = |(index, node): (usize, &'t Node)| {
                     Item::new(node, node.at, format!("{}[{index}]", item.path)).as_what("one value")
                 };
-                Some(nodes.iter().enumerate().map(entry).collect())
+                Some(nodes.iter().enumerate().map(entry).collect_cold())
             }
             Value::List(_) => {
                 let message = format!("{} is an empty list; it needs at least one entry", item.path);
@@ -274,7 +275,7 @@ impl Reader {
             path: item.path.clone(),
             what,
             at: item.at,
-            keys: entries.iter().map(place).collect(),
+            keys: entries.iter().map(place).collect_cold(),
         };
         let mut follows_url = false;
         for entry in entries.iter() {

@@ -62,8 +62,12 @@ impl Shape {
     /// The value as JSON. `None` for a map: its keys are noted one by one. `respelled` has clean spellings by
     /// the addresses of their nodes.
     pub(super) fn show(&self, node: &Node, respelled: &HashMap<usize, String>) -> Option<serde_json::Value> {
-        let all =
-            |below: &Shape, nodes: &[Node]| nodes.iter().map(|node| below.show(node, respelled)).collect();
+        let all = |below: &Shape, nodes: &[Node]| {
+            nodes
+                .iter()
+                .map(|node| below.show(node, respelled))
+                .collect_cold()
+        };
         let clean = respelled
             .get(&std::ptr::from_ref(node).addr())
             .map(String::as_str);
@@ -82,7 +86,7 @@ impl Shape {
                 let pairs = entries
                     .iter()
                     .map(|entry| (entry.key.to_string(), text(&entry.node)));
-                Some(serde_json::Value::Object(pairs.collect_cold()))
+                Some(serde_json::Value::Object(pairs.collect_ordered()))
             }
             _ => None,
         }

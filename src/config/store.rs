@@ -14,6 +14,7 @@ use super::url::{HttpUrl, Target, Url};
 use super::values::{File, Folder, Text, clean_duration, some_duration};
 use super::{store_folder, units};
 use crate::base::Secret;
+use crate::base::cold::CollectCold;
 use crate::{scalars, section, words};
 
 /// Where marks are durable.
@@ -221,7 +222,7 @@ impl StoreKeys {
                 reader.problem(url.at, message);
             }
         }
-        Some(placed.iter().map(|url| url.value.clone()).collect())
+        Some(placed.iter().map(|url| url.value.clone()).collect_cold())
     }
 
     /// The outer `None` means that a problem was reported.

@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 use super::paths::warning_about;
 use super::reader::{Places, Reader};
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::base::home;
 
 /// The folder of the marks. `places` are those of `store`. `None` means that a problem was reported.
@@ -124,7 +124,7 @@ fn marks_beside(written: &Path, config: &Path) -> Option<PathBuf> {
 /// The warning for a folder without marks, if its path was probably misspelled before.
 fn warning_about_new_store(whole: &Path) -> Option<String> {
     let old = misspelled(whole);
-    let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect();
+    let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect_cold();
     (!old.is_empty()).then(|| {
         format!(
             "a gate starts in {} with an empty store, but there are marks in {}. If they are this gate's, old tokens would be \
@@ -138,7 +138,7 @@ fn warning_about_new_store(whole: &Path) -> Option<String> {
 
 /// The stores in the working folder whose paths begin with a name like `$DATA` or `~`, and end as `folder` does.
 fn misspelled(folder: &Path) -> Vec<PathBuf> {
-    let parts: Vec<_> = folder.iter().skip(1).collect();
+    let parts: Vec<_> = folder.iter().skip(1).collect_cold();
     let entries = fs::read_dir(".").into_iter().flatten().take(ENTRIES_MAX);
     let names = entries.flatten().map(|entry| PathBuf::from(entry.file_name()));
     let mut stores = Vec::new();
@@ -159,7 +159,7 @@ fn decide(
     let is_only_here = old == [absolute(written)];
     let name = written.iter().next().unwrap_or_default().to_string_lossy();
     let listed = old.iter().map(|folder| quoted(folder));
-    let listed = listed.collect::<Vec<_>>().join(" and ");
+    let listed = listed.collect_cold::<Vec<_>>().join(" and ");
     let found = format!("there are marks in {listed}, below a folder that is named {name}");
     let elsewhere = "They are used, but a start from another folder may miss them, and accept old tokens";
     let at_home = match at_home {
@@ -210,7 +210,7 @@ fn merge_command(old: &[PathBuf], new: &Path) -> String {
             "fencegate store export --folder {old} | fencegate store import --folder {new} - && mv -T {old} {moved}"
         )
     };
-    old.iter().map(one).collect::<Vec<_>>().join(" && ")
+    old.iter().map(one).collect_cold::<Vec<_>>().join(" && ")
 }
 
 /// The stores that have the written path below the working folder, or below one of `starts`.
@@ -222,7 +222,7 @@ fn old_stores(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Vec
     let is_own = |folder: &PathBuf| fs::metadata(folder.join("marks")).is_ok_and(|about| about.uid() == user);
     let starts = starts.iter();
     let nearby = starts.map(|start| absolute(&start.join(written))).filter(is_own);
-    let mut known: Vec<_> = at_home.and_then(identity).map(Some).into_iter().collect();
+    let mut known: Vec<_> = at_home.and_then(identity).map(Some).into_iter().collect_cold();
     let mut stores = Vec::new();
     for folder in here.into_iter().chain(nearby) {
         if !known.contains(&identity(&folder)) {
@@ -270,7 +270,7 @@ fn may_hold_marks(folder: &Path) -> bool {
 /// The whole path, without a slash at its end.
 fn absolute(path: &Path) -> PathBuf {
     let whole = std::path::absolute(path).unwrap_or_else(|_| Path::new(".").join(path));
-    whole.components().collect()
+    whole.components().collect_cold()
 }
 
 /// The path as one word for a shell.

@@ -1,6 +1,7 @@
 //! Explains why a text is not YAML, in plain words. The reason is nearly always the indentation.
 
 use super::problem::At;
+use crate::base::cold::CollectCold;
 
 /// An indentation that lines may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -106,7 +107,7 @@ fn misplaced(levels: &[Level], spaces: usize, is_list: bool) -> Option<String> {
         .iter()
         .filter(|level| level.is_list == is_list)
         .map(|level| format!("{} as line {}", level.spaces, level.line))
-        .collect();
+        .collect_cold();
     let (last, others) = fits.split_last()?;
     let fits = match others {
         [] => last.clone(),

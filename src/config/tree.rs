@@ -38,12 +38,12 @@ impl Node {
         match &self.value {
             Value::Nothing | Value::Bad => serde_json::Value::Null,
             Value::Text(text) => (**text).into(),
-            Value::List(items) => items.iter().map(Node::as_json).collect(),
+            Value::List(items) => items.iter().map(Node::as_json).collect_cold(),
             Value::Map(entries) => {
                 let members = entries
                     .iter()
                     .map(|entry| (entry.key.to_string(), entry.node.as_json()));
-                serde_json::Value::Object(members.collect_cold())
+                serde_json::Value::Object(members.collect_ordered())
             }
         }
     }

@@ -14,6 +14,7 @@ use tokio::net::TcpStream;
 use super::sessions::StricterRules;
 use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, LoginFailure, Protocol, Siblings, entry};
 use crate::base::Idle;
+use crate::base::cold::CollectCold;
 use crate::config::{self, Listener};
 use crate::decide::proof::{self, Case};
 use crate::decide::rules::{Former, Mode, Renaming, RuleTerms, Rules, take_over_all};
@@ -206,7 +207,7 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         context: &GateContext,
         before: &[&dyn AnyGate],
     ) -> Arc<dyn AnyGate> {
-        let before: Vec<&Gate<P>> = before.iter().filter_map(|before| typed(*before)).collect();
+        let before: Vec<&Gate<P>> = before.iter().filter_map(|before| typed(*before)).collect_cold();
         Arc::new(Gate::new(
             Arc::clone(listener),
             Arc::clone(&self.0),
@@ -241,7 +242,7 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         let former = P::rules(&self.0).former();
         let present = former.description.get_or_init(|| describe().into());
         let earlier = former.iter().filter_map(|rules| rules.former().description.get());
-        [present].into_iter().chain(earlier).cloned().collect()
+        [present].into_iter().chain(earlier).cloned().collect_cold()
     }
 
     fn recall(&self, earlier: &dyn Settings) {
@@ -301,7 +302,7 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)> {
         let rules = P::rules(&self.settings).terms().map(Some);
-        rules.chain([None]).zip(&self.decisions).collect()
+        rules.chain([None]).zip(&self.decisions).collect_cold()
     }
 
     fn explain(&self, asked: &Asked) -> Result<String, String> {
@@ -345,7 +346,7 @@ impl<P: Protocol> AnyGate for Gate<P> {
                     .then_some(StricterRules::OtherProtocol)
             }
         });
-        self.sessions.end_outdated(stricter.collect(), follows)
+        self.sessions.end_outdated(stricter.collect_cold(), follows)
     }
 
     fn prepare_for_sessions_of(&self, earlier: &dyn AnyGate) {

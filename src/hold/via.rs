@@ -67,6 +67,7 @@ use super::presented::VARIABLES;
 use super::say::say;
 use super::term::{FOLLOWER, Term};
 use super::{DEFAULT_HEADER, SILENT_MAX};
+use crate::base::cold::CollectCold;
 use crate::endpoint::{Endpoint, GATES, Protocol};
 use crate::report::RefusalKind;
 use crate::wire::destination::Destination;
@@ -238,11 +239,11 @@ impl Ports {
     pub(super) fn variables(&self) -> Vec<(String, String)> {
         let mut variables = Vec::new();
         for ports in self.by_variable() {
-            let numbers: Vec<u16> = ports.iter().map(|port| port.number).collect();
+            let numbers: Vec<u16> = ports.iter().map(|port| port.number).collect_cold();
             variables.push((ports[0].variable.clone(), ports[0].gate.local(&numbers)));
         }
         let entry = |port: &Arc<Port>| format!("{}={} ", port.number, port.gate.origin());
-        let mut gates: String = self.ports.iter().map(entry).collect();
+        let mut gates: String = self.ports.iter().map(entry).collect_cold();
         // This process may run inside another `hold` itself.
         gates += &std::env::var(GATES).unwrap_or_default();
         variables.push((GATES.to_owned(), gates));

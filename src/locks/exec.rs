@@ -12,6 +12,7 @@ use super::obstacle::{Obstacle, Progress};
 use super::{Doing, LockClient, Number, Taken, Trouble};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::base::cold::CollectCold;
 use crate::net::command::output_of;
 
 /// A leadership whose number a command prints.
@@ -78,7 +79,7 @@ impl Leadership {
         let text = String::from_utf8_lossy(&text);
         let number = Number::read(text.trim());
         number.map(Some).ok_or_else(|| {
-            let shown: String = text.trim().chars().take(60).collect();
+            let shown: String = text.trim().chars().take(60).collect_cold();
             Trouble::Refused(format!(
                 "the command printed {shown:?}, and not a number, as 34 or 3.7"
             ))

@@ -5,7 +5,7 @@
 //! the process gets no number any more.
 
 use super::{Candidacy, Identity, Number};
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 
 /// A contender's key or node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,7 +57,10 @@ impl Succession {
     pub(super) fn begin(&mut self, mut queue: Vec<Record>) {
         queue.sort_cold_by(|a, b| a.key().cmp(&b.key()));
         self.highest = queue.iter().filter_map(|record| record.number).max().unwrap_or(0);
-        self.queue = queue.into_iter().map(|record| (record, Owner::Earlier)).collect();
+        self.queue = queue
+            .into_iter()
+            .map(|record| (record, Owner::Earlier))
+            .collect_cold();
         self.candidacy = self.first_term();
     }
 
@@ -90,7 +93,7 @@ impl Succession {
             let owner = self.owner_of(&record);
             (record, owner)
         });
-        let queue = queue.collect();
+        let queue = queue.collect_cold();
         let before = std::mem::replace(&mut self.queue, queue);
         let is_lower = |record: &Record| record.number.is_some_and(|number| number < self.highest);
         if (self.records()).any(|record| is_lower(record) && find(&before, record).is_none()) {
@@ -124,7 +127,7 @@ impl Succession {
 
     fn without(&self, name: &str) -> Vec<Record> {
         let others = self.records().filter(|record| record.name != name);
-        others.cloned().collect()
+        others.cloned().collect_cold()
     }
 
     fn owner_of(&self, record: &Record) -> Owner {

@@ -39,7 +39,7 @@ impl Proposal {
         let readers = listeners.map(|one| (one.listener.protocol, one.settings.reader()));
         Proposal {
             own,
-            readers: readers.collect(),
+            readers: readers.collect_cold(),
             occasion,
         }
     }
@@ -90,7 +90,7 @@ impl Proposal {
                 .into_iter()
                 .chain(others)
                 .filter_map(|(key, differs)| differs.then_some(key))
-                .collect();
+                .collect_cold();
             let effect = match keys[..] {
                 ["forget_after"] => "the oldest gate's value counts for all",
                 _ => "a write that one of them refuses can pass at the other",
@@ -99,7 +99,7 @@ impl Proposal {
                     "listener {}: another active gate differs in {}, so {effect}; give all gates the same values",
                 mine.name, keys.join(", ")))
         };
-        own.iter().filter_map(warning).collect_cold()
+        own.iter().filter_map(warning).collect_ordered()
     }
 }
 
@@ -113,7 +113,7 @@ fn versions(listener: &Declared, beside: &Declared) -> Vec<Version> {
     let domains = |at: usize| reading?.s3.get(at)?.clone();
     digests
         .map(|(at, digest)| (digest.clone(), domains(at)))
-        .collect()
+        .collect_cold()
 }
 
 /// The comparison with one other gate. Each `Err` is an objection.
@@ -250,7 +250,7 @@ fn check_locks(own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
         let locks = reading.into_iter().flat_map(|reading| &reading.locks);
         locks
             .filter_map(|[resource, lock]| LockNames::parse(resource, lock).ok())
-            .collect()
+            .collect_cold()
     };
     let conflict = |one: &LockNames, other: &LockNames| {
         // The narrower template stands for the resources that both guard.

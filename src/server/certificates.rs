@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 
+use crate::base::cold::CollectCold;
 use crate::config::Listener;
 use crate::gate::Config;
 use crate::net::{Refreshed, Watched};
@@ -89,8 +90,8 @@ impl Certificates {
             tls: all,
             with_clients: listeners
                 .filter(|listener| listener.access.checks_logins())
-                .collect(),
-            credentials: credentials.collect(),
+                .collect_cold(),
+            credentials: credentials.collect_cold(),
         }
     }
 

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::declaration::{Description, locks_of};
 use super::succession::One;
+use crate::base::cold::CollectCold;
 use crate::decide::rules::{NamePattern, Renaming};
 use crate::gate::{Config, Settings};
 
@@ -47,11 +48,11 @@ impl<'c> Names<'c> {
                     locks: locks.clone(),
                     in_effect: at > 0,
                 });
-            entries.collect()
+            entries.collect_cold()
         };
         Names {
             listeners: &config.listeners,
-            own: config.listeners.iter().enumerate().map(entries).collect(),
+            own: config.listeners.iter().enumerate().map(entries).collect_cold(),
         }
     }
 
@@ -85,7 +86,7 @@ impl<'c> Names<'c> {
             }
             patterns
         };
-        self.listeners.iter().enumerate().map(take).collect()
+        self.listeners.iter().enumerate().map(take).collect_cold()
     }
 
     /// Adds the own entries, and removes those that they make needless. `forget` removes all others of these listeners.

@@ -41,7 +41,7 @@ impl Note {
             file: std::path::absolute(file)?.into(),
             variables: variables
                 .map(|name| (name.clone(), variable(&name)))
-                .collect_cold(),
+                .collect_ordered(),
             bind: admin.bind,
             has_tls: admin.tls.is_some(),
             token: admin.token.as_ref().map(|token| token.reveal().to_owned()),
@@ -62,7 +62,7 @@ impl Note {
             .map(|entry| entry.path())
             .filter(|process| serves(process) && surroundings(process) == own)
             .filter_map(|process| Note::of(&process))
-            .collect()
+            .collect_cold()
     }
 
     fn of(process: &Path) -> Option<Note> {

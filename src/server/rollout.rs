@@ -13,6 +13,7 @@ use serde_json::Value;
 use super::agreement::{Occasion, Proposal, UNKNOWN};
 use super::declaration::{Declaration, digest_of};
 use super::succession::inherit;
+use crate::base::cold::CollectCold;
 use crate::gate::Config;
 use crate::marks::ledger::etcd::{Agent, MemberState, Objection};
 use crate::server::admin::NotReloaded;
@@ -63,7 +64,7 @@ impl Rollout {
             gate.state == MemberState::Active
                 && ["0.5.", "0.6."].iter().any(|old| gate.version.starts_with(old))
         });
-        let older: BTreeSet<_> = older.map(|gate| gate.who).collect();
+        let older: BTreeSet<_> = older.map(|gate| gate.who).collect_ordered();
         for gate in older.difference(&self.older) {
             tracing::warn!(gate, "{UNKNOWN}");
         }
@@ -118,7 +119,7 @@ impl Rollout {
         let failure = declared.err().map(|why| {
             format!("the other gates still count with this gate's earlier rules too: {why}; reload again")
         });
-        agreed.warnings.into_iter().chain(failure).collect()
+        agreed.warnings.into_iter().chain(failure).collect_cold()
     }
 }
 

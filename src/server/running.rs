@@ -26,6 +26,7 @@ use super::store::{Closer, Opened, without_memos};
 use super::systemd::Systemd;
 use super::tenure::Tenures;
 use super::{Failure, Source, end_hold, probe};
+use crate::base::cold::CollectCold;
 use crate::decide::rules::Forgetting;
 use crate::gate::upstream::limit_connections;
 use crate::gate::{Config, Phase};
@@ -145,7 +146,7 @@ impl Running {
         });
         let ready = Arc::new(AtomicBool::new(false));
         let (order, reloads) = mpsc::channel(1);
-        let gates = Arc::new(ArcSwap::from_pointee(listeners.gates().collect::<Gates>()));
+        let gates = Arc::new(ArcSwap::from_pointee(listeners.gates().collect_cold::<Gates>()));
         let admin = Admin {
             current_keeper: Arc::clone(&current_keeper),
             agent,
@@ -245,7 +246,9 @@ impl Running {
         let outcome = match panic::catch_unwind(|| (self.source.load)(&self.source.path)) {
             Ok(Ok((config, warnings))) => {
                 let warnings = warnings.iter().map(ToString::to_string);
-                let warnings = warnings.chain(reload::warnings(&self.config, &config)).collect();
+                let warnings = warnings
+                    .chain(reload::warnings(&self.config, &config))
+                    .collect_cold();
                 self.take(runtime, config, warnings, forget_old_names)
             }
             Ok(Err(problems)) => Err(NotReloaded(problems.to_string())),
@@ -319,7 +322,7 @@ impl Running {
         self.certificates = task::spawn(Certificates::of(&config, &self.metrics).watch());
         self.roles.replace(&config, &self.metrics);
         self.effective.store(Arc::new(effective));
-        self.gates.store(Arc::new(self.listeners.gates().collect()));
+        self.gates.store(Arc::new(self.listeners.gates().collect_cold()));
         // This keeps the old rules until the cores have let go of them, so that no core has to free them.
         let _before = std::mem::replace(&mut self.config, Arc::new(config));
         runtime.block_on(async {
@@ -443,7 +446,8 @@ impl Running {
                 tracing::info!(
                     in_flight = keeper.in_flight(),
                     in_doubt = keeper.in_doubt(),
-                    "the stop waits for long requests or lost answers: this instance goes on serving meanwhile"
+                    hold_ms = keeper.hold_left().as_millis(),
+                    "the stop waits for long requests, lost answers or the wait after a crash: this instance goes on serving meanwhile"
                 );
             }
             tokio::time::sleep(LOOK_AGAIN).await;

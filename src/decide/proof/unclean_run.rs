@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Case, CaseRegistry, NameId, Reach, SessionRecord, Wait};
+use crate::base::cold::CollectCold;
 use crate::decide::rules::NamePattern;
 
 /// What the store knows of such a run. The default knows nothing, so that every raise waits.
@@ -71,7 +72,7 @@ impl UncleanRun {
                 .patterns
                 .iter()
                 .map(|text| NamePattern::parse(text))
-                .collect();
+                .collect_cold();
             (reach, patterns)
         };
         let until = since + wait;
@@ -84,8 +85,8 @@ impl UncleanRun {
         };
         let unclean_run = UncleanRun {
             used: left.used,
-            reaches: left.reaches.into_iter().map(with_patterns).collect(),
-            cases: left.sessions.into_iter().map(open).collect(),
+            reaches: left.reaches.into_iter().map(with_patterns).collect_cold(),
+            cases: left.sessions.into_iter().map(open).collect_cold(),
             is_complete: left.is_complete,
             until,
         };
@@ -112,14 +113,14 @@ impl UncleanRun {
 
     pub(crate) fn settled(&self, now: Instant) -> Settled {
         Settled {
-            sessions: self.cases.iter().map(|case| case.has_settled(now)).collect(),
+            sessions: self.cases.iter().map(|case| case.has_settled(now)).collect_cold(),
             unrecorded: self.wait_for_unrecorded(None, now) == Wait::Over,
         }
     }
 
     /// The wait for writes outside of the recorded sessions.
     fn wait_for_unrecorded(&self, name: Option<&str>, now: Instant) -> Wait {
-        let reaches: Vec<&Reach> = self.reaches_of(name).collect();
+        let reaches: Vec<&Reach> = self.reaches_of(name).collect_cold();
         match self.is_complete && !reaches.is_empty() && reaches.iter().all(|reach| reach.records_sessions) {
             true => Wait::Over,
             false => Wait::timed(self.until, now),
@@ -149,7 +150,11 @@ impl UncleanRun {
 
     /// All cases but those at upstreams that are known not to reach the resource.
     fn cases_of(&self, name: Option<&str>) -> impl Iterator<Item = &Arc<Case>> {
-        let mut apart: HashSet<&str> = self.reaches.iter().map(|(reach, _)| &*reach.upstream).collect();
+        let mut apart: HashSet<&str> = self
+            .reaches
+            .iter()
+            .map(|(reach, _)| &*reach.upstream)
+            .collect_cold();
         for reach in self.reaches_of(name) {
             apart.remove(&*reach.upstream);
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::index::{Demands, Index};
 use super::{Action, AnyRule, Mode, Policy};
+use crate::base::cold::CollectCold;
 
 /// What a list of rules does with the requests of an earlier list.
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +52,7 @@ pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
         let covers = |first: usize| first < at && rules[first].covers(rule);
         Some((rule, &rules[list.index.first_cover(&list.demands[at], covers)?]))
     });
-    found.collect()
+    found.collect_cold()
 }
 
 /// For each rule, up to `most` of the rules before it that may share requests with it, in order.
@@ -65,7 +66,7 @@ pub(crate) fn earlier_overlaps<R: AnyRule>(rules: &[R], most: usize) -> impl Ite
             }
             at >= own || found.len() == most
         });
-        found.into_iter().map(|at| &rules[at]).collect()
+        found.into_iter().map(|at| &rules[at]).collect_cold()
     })
 }
 
@@ -109,7 +110,7 @@ fn is_stricter<R: AnyRule>(after: (&Side<'_, R>, Policy), before: (&Side<'_, R>,
 
 impl<'r, R: AnyRule> Indexed<'r, R> {
     fn new(rules: &'r [R]) -> Self {
-        let demands: Vec<Demands> = rules.iter().map(AnyRule::demands).collect();
+        let demands: Vec<Demands> = rules.iter().map(AnyRule::demands).collect_cold();
         Indexed {
             index: Index::new(&demands),
             rules,
@@ -124,7 +125,7 @@ impl<'r, R: AnyRule> Indexed<'r, R> {
                 .index
                 .first_cover(demands, |at| other.rules[at].covers(rule))
         })
-        .collect()
+        .collect_cold()
     }
 }
 
@@ -136,8 +137,10 @@ impl<'r, R: AnyRule> Side<'r, R> {
         });
         Side {
             list,
-            highest: highest.collect(),
-            uncovered: (0..covers.len()).filter(|at| covers[*at].is_none()).collect(),
+            highest: highest.collect_cold(),
+            uncovered: (0..covers.len())
+                .filter(|at| covers[*at].is_none())
+                .collect_cold(),
             covers,
         }
     }

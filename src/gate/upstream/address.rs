@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Conn;
 use super::route::{Route, Whereabouts};
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::config::{Target, Upstream, Url};
 use crate::decide::proof::{Finding, NoProof};
 use crate::net::erased::join_all_send;
@@ -94,7 +94,7 @@ impl Lookout<'_> {
         let by_name = Visit {
             server: self.server.clone(),
             is_former: false,
-            places: (0..recorded.len()).filter(is_open).collect(),
+            places: (0..recorded.len()).filter(is_open).collect_cold(),
         };
         for (place, finding) in self.visit(by_name, self.deadline, &ask).await {
             // The reason from the session's own address says more.
@@ -103,7 +103,10 @@ impl Lookout<'_> {
             }
         }
         let silent = || Finding::Unprovable(self.silent.into());
-        findings.into_iter().map(|it| it.unwrap_or_else(silent)).collect()
+        findings
+            .into_iter()
+            .map(|it| it.unwrap_or_else(silent))
+            .collect_cold()
     }
 
     /// A visit for each address that may be used, and its deadline.
@@ -111,7 +114,7 @@ impl Lookout<'_> {
         let Some((_, port)) = name_in(&self.server.url) else {
             return Vec::new();
         };
-        let mut addresses: Vec<IpAddr> = recorded.iter().flatten().copied().collect();
+        let mut addresses: Vec<IpAddr> = recorded.iter().flatten().copied().collect_cold();
         addresses.sort_cold();
         addresses.dedup();
         addresses.retain(|address| self.may_use(*address, present));
@@ -128,11 +131,11 @@ impl Lookout<'_> {
             let visit = Visit {
                 server: at_address(self.server, SocketAddr::new(address, port)),
                 is_former,
-                places: places.collect(),
+                places: places.collect_cold(),
             };
             (visit, deadline)
         };
-        addresses.into_iter().map(visit).collect()
+        addresses.into_iter().map(visit).collect_cold()
     }
 
     /// Whether the gate may log in at this address. Either the server there must show a certificate for the name, or
@@ -154,7 +157,7 @@ impl Lookout<'_> {
         }
         let mut found = timeout_at(deadline, ask(visit)).await.unwrap_or_default();
         found.resize(places.len(), Finding::Unprovable(self.silent.into()));
-        places.into_iter().zip(found).collect()
+        places.into_iter().zip(found).collect_cold()
     }
 }
 
@@ -187,7 +190,7 @@ pub(super) async fn addresses_of(url: &Url) -> Vec<IpAddr> {
         return Vec::new();
     };
     match timeout(LOOKUP_MAX, lookup_host(name)).await {
-        Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect(),
+        Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect_cold(),
         Ok(Err(_)) | Err(_) => Vec::new(),
     }
 }

@@ -5,6 +5,7 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use crate::base::addresses::{Addresses, Hosts, canonical};
+use crate::base::cold::CollectCold;
 
 pub(super) struct Servers {
     pub(super) given: Addresses,
@@ -21,7 +22,7 @@ impl Servers {
             Hosts::Name(name) if name == "localhost" => [([0_u8; 4], port).into(), ([0_u8; 16], port).into()]
                 .map(canonical)
                 .into(),
-            Hosts::Name(name) => (&**name, port).to_socket_addrs()?.map(canonical).collect(),
+            Hosts::Name(name) => (&**name, port).to_socket_addrs()?.map(canonical).collect_cold(),
             Hosts::Ip(ip) => [(*ip, port).into()].into(),
             Hosts::Network(_) | Hosts::Any => HashSet::new(),
         };

@@ -9,7 +9,7 @@ use super::old_addresses::Used;
 use super::servers::Servers;
 use super::{Catch, CatchError};
 use crate::base::addresses::{Addresses, Hosts};
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::hold::via::Caught;
 use crate::wire::destination::Destination;
 
@@ -114,7 +114,7 @@ impl Table {
         name.name().is_some().then(|| Used {
             address,
             name: name.clone(),
-            others: others.cloned().collect(),
+            others: others.cloned().collect_cold(),
         })
     }
 

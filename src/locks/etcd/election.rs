@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::PAUSE;
 use super::cluster::Cluster;
 use super::url_error::EtcdUrlError;
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::base::pause::Pause;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
@@ -245,7 +245,7 @@ impl EtcdElection {
                 .with_revision(revision)
         };
         let gets = revisions.map(|revision| TxnOp::get(&*self.prefix, Some(count(revision))));
-        let txn = Txn::new().and_then(gets.collect::<Vec<_>>());
+        let txn = Txn::new().and_then(gets.collect_cold::<Vec<_>>());
         let answer = self.etcd.txn(&txn).await?;
         for response in answer.op_responses() {
             match response {
@@ -266,7 +266,7 @@ impl EtcdElection {
     }
 
     fn records_of(&self, now: &Snapshot) -> Vec<Record> {
-        now.keys.iter().map(|key| self.record_of(key)).collect()
+        now.keys.iter().map(|key| self.record_of(key)).collect_cold()
     }
 
     /// etcd's contenders also wait for the keys of an election `NAME/OTHER`, but nobody leads `NAME` with such a key.

@@ -4,6 +4,8 @@
 use granit_parser::{Event, Options, Parser, ScalarStyle};
 use serde_json::{Map, Value};
 
+use crate::base::cold::CollectCold;
+
 /// Keys without a value are left out. Scalars stay texts, so that a name can be `007`. Only below the key `extension`,
 /// whose value a plugin gets, are there numbers and booleans.
 pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
@@ -27,7 +29,10 @@ pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
         }
         reader.events.push(event);
     }
-    roots.iter_mut().map(|at| reader.value(at, 0, false)).collect()
+    roots
+        .iter_mut()
+        .map(|at| reader.value(at, 0, false))
+        .collect_cold()
 }
 
 struct Reader<'t> {
@@ -80,7 +85,7 @@ impl Reader<'_> {
         *at += 1;
         let merged = match map.remove("<<") {
             Some(Value::Array(several)) => several,
-            one => one.into_iter().collect(),
+            one => one.into_iter().collect_cold(),
         };
         for other in merged {
             for (key, value) in other.as_object()? {

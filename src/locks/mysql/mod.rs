@@ -20,6 +20,7 @@ use super::naming::Naming;
 use super::sql::{Members, SqlLock};
 use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
+use crate::base::cold::CollectCold;
 use crate::endpoint::lock_url::{Form, LockUrl};
 use crate::endpoint::tls::Mode;
 
@@ -45,7 +46,7 @@ fn lock(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlL
         .iter()
         .map(|place| Host::new(&settings, place, ttl));
     let members = Members {
-        all: hosts.collect(),
+        all: hosts.collect_cold(),
         ttl,
         takes_first: settings.is_original,
     };

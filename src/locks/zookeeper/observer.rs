@@ -10,7 +10,7 @@ use super::link::Link;
 use super::queue::{Other, Queue, locks_around};
 use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, trouble_of};
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::base::{Moment, Token};
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::warnings::warn;
@@ -46,7 +46,7 @@ impl ZookeeperObserver {
         let paths: Vec<String> = locks
             .iter()
             .map(|lock| self.sessions.ensemble.path_of(lock))
-            .collect();
+            .collect_cold();
         let read = async |link: &Link| {
             match paths.is_empty() {
                 true => link.client.sync("/").await?,
@@ -55,7 +55,7 @@ impl ZookeeperObserver {
             join_all(paths.iter().map(|path| question(link, path)))
                 .await
                 .into_iter()
-                .collect()
+                .collect_cold()
         };
         match self.sessions.open().await?.ask("/", read).await {
             // A local session ends when it has to leave its member.
@@ -126,7 +126,7 @@ impl Observer for ZookeeperObserver {
                 warning.inspect(|text| warn(text));
             }
             self.watch = watch;
-            Ok(queues.iter().map(state_of).collect())
+            Ok(queues.iter().map(state_of).collect_cold())
         })
     }
 
@@ -156,7 +156,7 @@ impl Observer for ZookeeperObserver {
                     let queues = self.ask_each(&locks, queue_at).await?;
                     self.watch = Some(watch);
                     return Ok(Changes::Some(
-                        locks.into_iter().zip(queues.iter().map(state_of)).collect(),
+                        locks.into_iter().zip(queues.iter().map(state_of)).collect_cold(),
                     ));
                 }
             }
@@ -178,7 +178,7 @@ async fn last_change(link: &Link, path: &str) -> Result<i64, Error> {
     let children = names
         .iter()
         .map(|name| link.client.check_stat(&format!("{path}/{name}")));
-    let children: Result<Vec<_>, _> = join_all(children).await.into_iter().collect();
+    let children: Result<Vec<_>, _> = join_all(children).await.into_iter().collect_cold();
     for node in Path::new(path).ancestors().filter_map(Path::to_str) {
         if let Some(stat) = link.client.check_stat(node).await? {
             return Ok(children?

@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 
 use super::Ensemble;
 use super::link::{Layout, Link, SHORT_SESSION};
+use crate::base::cold::CollectCold;
 use crate::locks::servers::{PATIENCE, within};
 use crate::locks::warnings::warn;
 
@@ -61,7 +62,7 @@ fn warnings(settings: &str, layout: Layout, timeout: Duration) -> Vec<String> {
             tick.as_millis()
         )
     });
-    folder.into_iter().chain(tick).collect()
+    folder.into_iter().chain(tick).collect_cold()
 }
 
 const TEMPORARY: [&str; 4] = ["/tmp/", "/dev/shm/", "/run/", "/var/run/"];

@@ -15,7 +15,7 @@ use self::interrupted::Interrupted;
 use super::Fence;
 use super::active::ActiveFence;
 use super::in_use::InUse;
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::base::{Clock, Moment};
 use crate::decide::fence::{Key, Step};
 use crate::decide::proof::{Case, CaseRegistry, Finding, UncleanRun, Wait};
@@ -175,7 +175,7 @@ impl Doubts {
             Wait::Unchecked => lost.doubts.is_empty(),
             Wait::Until(_) | Wait::Proof => false,
         };
-        let closed: Vec<LostSession> = lost.extract_if(.., is_over).collect();
+        let closed: Vec<LostSession> = lost.extract_if(.., is_over).collect_cold();
         for lost in lost.iter_mut() {
             self.share(lost);
             let has_settled = lost.case.has_settled(now);

@@ -1,7 +1,7 @@
 //! The resources that this gate has joined. It leaves those that it doesn't use any more, so that their new holders
 //! need not wait for it.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::HashMap;
 
 use parking_lot::Mutex;
 
@@ -26,12 +26,14 @@ impl InUse {
     /// The ids of some of these resources: as many as fit into a small record.
     pub(super) fn ids_of(&self, keys: impl Iterator<Item = Key>) -> Vec<NameId> {
         let in_use = self.0.lock();
-        let ids: BTreeSet<NameId> = keys.filter_map(|key| in_use.get(&key).copied()).collect_cold();
-        ids.into_iter().take(LOST_RESOURCES_MAX).collect()
+        let ids = keys
+            .filter_map(|key| in_use.get(&key).copied())
+            .collect_distinct();
+        ids.into_iter().take(LOST_RESOURCES_MAX).collect_cold()
     }
 
     pub(super) fn keys(&self) -> Vec<Key> {
-        self.0.lock().keys().copied().collect()
+        self.0.lock().keys().copied().collect_cold()
     }
 
     pub(super) fn len(&self) -> usize {

@@ -10,6 +10,7 @@ use super::fences::is_away;
 use super::raises::Source;
 use super::reading::Reading;
 use super::{Ask, Fence, Keeper, LapseWaiter, Refused};
+use crate::base::cold::CollectCold;
 use crate::base::{Token, TokenFormat};
 use crate::decide::crew::{Level, Offer, Purpose, Standing, Want};
 use crate::decide::fence::{Claim, Comparison, Effects, Key};
@@ -302,7 +303,7 @@ impl Keeper {
             Err(_) => {}
         }
         // They stay registered, which keeps the outcome for them.
-        let waiting: Vec<Waker> = active.wakers(WaiterKind::Waiting).collect();
+        let waiting: Vec<Waker> = active.wakers(WaiterKind::Waiting).collect_cold();
         let deferred = active.defer(effects);
         active::rest(&mut slot);
         drop(slot);

@@ -109,15 +109,15 @@ impl Keeper {
         let mut found: BTreeMap<String, Option<Mark>> = names
             .into_iter()
             .map(|name| (name.to_string(), None))
-            .collect_cold();
+            .collect_ordered();
         found.extend(marks.into_iter().map(|(name, mark)| (name, Some(mark))));
         let more = found.len() > limit;
-        let page: Vec<(String, Option<Mark>)> = found.into_iter().take(limit).collect();
+        let page: Vec<(String, Option<Mark>)> = found.into_iter().take(limit).collect_cold();
         // The last name that was read, also if it is filtered out below: so no name is skipped or listed
         // twice.
         let next = page.last().filter(|_| more).map(|(name, _)| name.clone());
         let views = page.into_iter().map(|(name, mark)| self.present_view(name, mark));
-        let mut fences = views.collect::<Result<Vec<_>, _>>()?;
+        let mut fences = views.collect_cold::<Result<Vec<_>, _>>()?;
         fences.retain(|view| view.highest.is_some() || view.in_flight + view.in_doubt + view.waiting > 0);
         Ok(Page { fences, next })
     }
@@ -162,7 +162,7 @@ impl Keeper {
             .iter()
             .map(|name| self.fences.view(name.to_string(), None, self.clock));
         // A fence that has come to rest meanwhile shows no token without the ledger.
-        views.filter(|view| view.highest.is_some()).collect()
+        views.filter(|view| view.highest.is_some()).collect_cold()
     }
 
     /// The latest `limit` resets, the newest first.

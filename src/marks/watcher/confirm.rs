@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Service, Task};
 use crate::base::Token;
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::base::pause::Pause;
 use crate::locks::{LockState, Observer, Trouble};
 
@@ -92,8 +92,10 @@ async fn judge(observer: &mut dyn Observer, open: &mut Vec<Question>) -> Result<
     let Some(same) = open.chunk_by(|a, b| a.lock == b.lock).next() else {
         return Ok(false);
     };
-    let (count, mut tokens): (_, Vec<Token>) =
-        (same.len(), same.iter().map(|question| question.token).collect());
+    let (count, mut tokens): (_, Vec<Token>) = (
+        same.len(),
+        same.iter().map(|question| question.token).collect_cold(),
+    );
     tokens.sort_cold();
     tokens.dedup();
     let Some(judging) = observer.judge(&same[0].lock, &tokens) else {

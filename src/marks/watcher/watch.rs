@@ -1,7 +1,7 @@
 //! Follows the locks of one service, and tells the keeper which holders are gone. Only an answer of the
 //! service counts: an error or a silence means nothing.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
     let (service, keeper) = (Arc::clone(service), Arc::clone(keeper));
     let reading = crate::net::task::spawn_blocking(move || {
         let mut after = None;
-        let mut unseen: BTreeSet<Box<str>> = service
+        let mut unseen: HashSet<Box<str>> = service
             .guarded
             .lock()
             .values()
@@ -126,7 +126,7 @@ impl LockWatch<'_> {
                 .into_iter()
                 .for_each(|(lock, state)| self.see(lock, state)),
             Changes::All(locks) => {
-                let mut all: HashMap<_, _> = locks.into_iter().collect();
+                let mut all: HashMap<_, _> = locks.into_iter().collect_cold();
                 for lock in self
                     .guarding_locks()
                     .into_iter()
@@ -229,7 +229,7 @@ impl LockWatch<'_> {
     }
 
     fn guarding_locks(&self) -> Vec<String> {
-        self.service.guarded.lock().keys().cloned().collect()
+        self.service.guarded.lock().keys().cloned().collect_cold()
     }
 
     fn see(&mut self, lock: String, state: LockState) {

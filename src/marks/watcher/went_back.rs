@@ -110,7 +110,7 @@ async fn look(
     let prefix = &service.config.names.prefix;
     let mut ceiling = observer.ceiling(prefix).await?;
     let scans = ceiling.is_some() && (peak.is_none() || ceiling < peak);
-    let names: Vec<_> = service.evidence.lock().suspects.keys().cloned().collect();
+    let names: Vec<_> = service.evidence.lock().suspects.keys().cloned().collect_cold();
     let mut marks = Vec::new();
     if scans || !names.is_empty() {
         let (service, keeper, mut names) = (Arc::clone(service), Arc::clone(keeper), names.clone());
@@ -144,7 +144,7 @@ async fn look(
     let before: BTreeMap<_, _> = names
         .iter()
         .filter_map(|name| evidence.suspects.remove_entry(name))
-        .collect_cold();
+        .collect_ordered();
     for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
         let ceiling = ceiling.or(own);
         let suspect = before.get(&resource).copied().unwrap_or_default();

@@ -9,6 +9,7 @@ use parking_lot::{Mutex, RwLock};
 
 use super::files::Contents;
 use super::{Refreshed, Unfit, Watched};
+use crate::base::cold::CollectCold;
 
 /// The configuration in use, and what is needed to make it again.
 pub struct FromFiles<C> {
@@ -39,7 +40,7 @@ impl<C> FromFiles<C> {
         make: impl Fn(&Contents) -> Made<C> + Send + Sync + 'static,
     ) -> Result<FromFiles<C>, Unfit> {
         let named = files.into_iter().filter_map(|(key, path)| Some((key, path?)));
-        let files: Vec<_> = named.collect();
+        let files: Vec<_> = named.collect_cold();
         let contents = Contents::read(&files);
         let (config, not_after) = make(&contents)?;
         Ok(FromFiles {

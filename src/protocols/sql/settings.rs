@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::harmless::listed;
 use crate::base::Secret;
+use crate::base::cold::CollectCold;
 use crate::config::{
     Alpn, Choice, Configured, Count, DatabaseUrl, Either, Flag, Form, FormatKeys, Lint, Linted, List,
     ListenerKeys, Optional, Placed, Places, Positive, ReadRule, Reader, Scalar, TermKeys, Text, Tlv,
@@ -319,7 +320,7 @@ impl RuleKeys {
         let fences: Vec<_> = fences
             .into_iter()
             .filter_map(|fence| fence.build(reader))
-            .collect();
+            .collect_cold();
         self.check_scope(reader, &fences);
         Some(ReadRule {
             fences,
@@ -389,7 +390,7 @@ pub fn check<O>(
     former.harmless = read
         .iter()
         .map(|rule| rule.keys.harmless_statements.clone().unwrap_or_default())
-        .collect();
+        .collect_cold();
     let rules = DatabaseRules {
         rules: rules.into(),
         unmatched: session.unmatched.writes,

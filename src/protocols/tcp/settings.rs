@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::backend::{ProxyProtocol, TcpUpstreamKeys};
+use crate::base::cold::CollectCold;
 use crate::config::{
     Configured, Count, Either, Flag, Form, FormatKeys, HeadSize, List, ListenerKeys, Optional, Placed,
     Places, Positive, ReadRule, Reader, TermKeys, Tlv, True, accept_proxy, build_rules, fences_of,
@@ -152,7 +153,7 @@ impl RuleKeys {
         let fences: Vec<Placed<TcpFence>> = fences
             .into_iter()
             .filter_map(|fence| fence.build(reader))
-            .collect();
+            .collect_cold();
         let mut by_preface = fences
             .iter()
             .filter(|fence| fence.value.token == TcpToken::Preface);

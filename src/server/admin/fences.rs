@@ -130,7 +130,7 @@ impl Fences {
             pending => Fence::explained(view, &keeper, pending),
         };
         Ok(Fences {
-            fences: page.fences.into_iter().map(fence).collect(),
+            fences: page.fences.into_iter().map(fence).collect_cold(),
             next: page.next,
         })
     }
@@ -142,10 +142,10 @@ impl Fences {
         mut pending: BTreeMap<String, PendingChange>,
     ) -> Fences {
         let views = pending.values().map(view_of_pending).chain(views);
-        let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect_cold();
+        let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect_ordered();
         let fence = |(name, view)| Fence::explained(view, keeper, pending.remove(&name));
         Fences {
-            fences: views.into_iter().take(LIMIT).map(fence).collect(),
+            fences: views.into_iter().take(LIMIT).map(fence).collect_cold(),
             next: None,
         }
     }
@@ -155,7 +155,7 @@ impl Fences {
 fn pending(admin: &Admin, prefix: &str, limit: usize) -> BTreeMap<String, PendingChange> {
     let all = admin.agent.iter().flat_map(|agent| agent.pending(prefix, limit));
     all.map(|pending| (pending.resource.clone(), pending))
-        .collect_cold()
+        .collect_ordered()
 }
 
 #[derive(Deserialize, Debug)]
@@ -188,7 +188,11 @@ pub(super) async fn list(
         };
         let (mut pending, view) = (pending(&admin, &resource, 1), keeper.show(&resource)?);
         pending.retain(|name, _| *name == resource);
-        Ok(Fences::explained(view.into_iter().collect(), keeper, pending))
+        Ok(Fences::explained(
+            view.into_iter().collect_cold(),
+            keeper,
+            pending,
+        ))
     })
     .await?;
     Ok(Json(fences))
@@ -272,7 +276,7 @@ pub(super) async fn audit(
     let limit = limit(understood(query)?.limit)?;
     let entries = read(&admin, move |keeper| keeper.audit_trail(limit)).await?;
     Ok(Json(AuditTrail {
-        audit: entries.into_iter().map(AuditLine::from).collect(),
+        audit: entries.into_iter().map(AuditLine::from).collect_cold(),
     }))
 }
 

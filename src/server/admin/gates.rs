@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Admin;
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::base::time::rfc3339;
 use crate::marks::ledger::etcd::{Member, MemberState};
 use crate::observe::instance;
@@ -51,7 +51,7 @@ impl From<Member> for Gate {
 pub(super) async fn list(State(admin): State<Admin>) -> Json<Value> {
     let (members, is_active) = (members(&admin), admin.keeper().is_owner());
     let mode = if members.is_some() { "all" } else { "one" };
-    let mut gates: Vec<Gate> = members.into_iter().flatten().map(Gate::from).collect();
+    let mut gates: Vec<Gate> = members.into_iter().flatten().map(Gate::from).collect_cold();
     let owner = admin.agent.as_ref().and_then(|agent| agent.status().owner);
     let other_owner = owner.filter(|owner| !is_active && *owner != instance());
     gates.extend(other_owner.map(|name| Gate {

@@ -33,7 +33,7 @@ fn counters(gates: &Gates) -> Json<Value> {
             let decisions: Map<String, Value> = counters
                 .counts()
                 .map(|(name, count)| (name.to_owned(), count.into()))
-                .collect_cold();
+                .collect_ordered();
             rules.push(json!({
                 "listener": &*listener.name,
                 "name": rule.map(|rule| &*rule.name),
@@ -54,7 +54,7 @@ pub(super) fn config_warnings(gates: &Gates) -> Value {
         .and_then(|(listener, _)| listener.all_warnings.get());
     all.iter()
         .flat_map(|all| all.iter().map(String::as_str))
-        .collect()
+        .collect_cold()
 }
 
 /// The member `warnings` of the status.
@@ -121,7 +121,7 @@ pub(super) async fn explain(State(admin): State<Admin>, request: Request) -> Res
     let findings = text.lines().filter_map(|line| line.split_once(' '));
     let findings: Vec<Value> = findings
         .map(|(label, text)| json!({ "label": label, "text": text.trim_start() }))
-        .collect();
+        .collect_cold();
     Ok(Json(json!({ "findings": findings })))
 }
 
@@ -137,6 +137,6 @@ pub(super) async fn check_upstreams(State(admin): State<Admin>) -> Json<Value> {
     }
     let mut found = probes.join_all().await;
     found.sort_cold_by_key(|(index, _)| *index);
-    let upstreams: Vec<Value> = found.into_iter().map(|(_, upstream)| upstream).collect();
+    let upstreams: Vec<Value> = found.into_iter().map(|(_, upstream)| upstream).collect_cold();
     Json(json!({ "upstreams": upstreams }))
 }

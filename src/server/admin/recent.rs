@@ -14,7 +14,7 @@ use super::fences::{limit, understood};
 use super::problem::Problem;
 use super::remarks::remarked;
 use super::{Admin, blocking};
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::base::time::rfc3339;
 use crate::observe::recent::{Cause, HandOver, RepeatedRefusal, Succession};
 use crate::observe::statement::{Raiser, Remarks};
@@ -50,7 +50,7 @@ pub(super) async fn refusals(
         if total > limit && query.client.is_none() {
             thin_out(&mut found);
         }
-        let shown: Vec<Value> = found.iter().take(limit).map(show_refusal).collect();
+        let shown: Vec<Value> = found.iter().take(limit).map(show_refusal).collect_cold();
         Json(json!({ "refusals": shown, "total": total }))
     })
     .await
@@ -174,7 +174,7 @@ pub(super) async fn timelines(
                 .is_none_or(|wanted| wanted == one.timeline.in_turns().is_some())
         });
         found.sort_cold_by_key(|one| Reverse(one.timeline.hand_overs.last().map(|last| last.at_ms)));
-        let shown: Vec<Value> = found.iter().take(limit).map(show_timeline).collect();
+        let shown: Vec<Value> = found.iter().take(limit).map(show_timeline).collect_cold();
         Json(json!({ "timelines": shown, "total": found.len() }))
     })
     .await
@@ -182,7 +182,7 @@ pub(super) async fn timelines(
 
 fn show_timeline(Succession { timeline, raisers }: &Succession) -> Value {
     let hand_overs = timeline.hand_overs.iter().zip(raisers.iter());
-    let hand_overs: Vec<Value> = hand_overs.rev().map(show_hand_over).collect();
+    let hand_overs: Vec<Value> = hand_overs.rev().map(show_hand_over).collect_cold();
     json!({ "resource": timeline.resource, "in_turns": timeline.in_turns(), "hand_overs": hand_overs })
 }
 

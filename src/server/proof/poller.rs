@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::{Id, JoinSet};
 
+use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::decide::proof::{Case, Finding, Wait};
 use crate::gate::{AnyGate, PROOF_MAX};
@@ -194,11 +195,11 @@ async fn look(gates: Vec<Arc<dyn AnyGate>>, cases: Vec<Arc<Case>>) -> Vec<Findin
     let asking = async {
         for gate in gates {
             let is_open = |at: &usize| matches!(findings[*at], Finding::Unprovable(_));
-            let places: Vec<usize> = (0..cases.len()).filter(is_open).collect();
+            let places: Vec<usize> = (0..cases.len()).filter(is_open).collect_cold();
             if places.is_empty() {
                 break;
             }
-            let open: Vec<_> = places.iter().map(|at| Arc::clone(&cases[*at])).collect();
+            let open: Vec<_> = places.iter().map(|at| Arc::clone(&cases[*at])).collect_cold();
             for (at, finding) in places.into_iter().zip(gate.prove(&open).await) {
                 findings[at] = finding;
             }

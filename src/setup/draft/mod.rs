@@ -26,7 +26,7 @@ pub(crate) use self::steps::{LockStep, Proxy, Start, shell};
 use self::tls::GateTls;
 pub(crate) use self::yaml::{Yaml, yaml};
 use super::guard::{Pattern, TableName};
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::endpoint::Endpoint;
 
 pub(crate) struct Draft {
@@ -276,7 +276,7 @@ impl Draft {
         let guard = |(resource, name): (&Resource, String)| {
             Some(yaml! { name: name, lock: self.wishes.lock_name.as_deref()?, resource: &*resource.name })
         };
-        self.resources.iter().zip(names).filter_map(guard).collect()
+        self.resources.iter().zip(names).filter_map(guard).collect_cold()
     }
 
     /// The text of a new file.

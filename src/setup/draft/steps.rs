@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::Draft;
+use crate::base::cold::CollectCold;
 
 /// The stores' parts of the text.
 #[derive(Default)]
@@ -194,7 +195,7 @@ pub(super) fn options(name: &str, values: &[String]) -> String {
     values
         .iter()
         .map(|value| format!(" {name} {}", shell(value)))
-        .collect()
+        .collect_cold()
 }
 
 /// One word for a shell.

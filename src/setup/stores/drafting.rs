@@ -1,6 +1,5 @@
 //! The checks, keys and lock-downs that the drafts of several stores have.
 
-use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
@@ -83,7 +82,7 @@ pub(super) async fn with_peers(
 /// One call of `nft` changes all or nothing, and each port has a chain that a second run replaces.
 pub(super) fn firewall(servers: &str, allowed: &[IpAddr]) -> String {
     let ports = servers.split(',').filter_map(|server| server.rsplit(':').next());
-    let ports: BTreeSet<&str> = ports.collect_cold();
+    let ports = ports.collect_distinct();
     let mut commands = vec!["add table inet fencegate".to_owned()];
     for port in ports {
         let chain = format!("inet fencegate port_{port}");

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use super::own_resource;
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::base::percent::encoded_path;
 use crate::clients::aws;
 use crate::endpoint::{Endpoint, Reading, UrlError};
@@ -102,7 +102,7 @@ fn read_stores(texts: &[String]) -> Result<Vec<Servers>, UrlError> {
             each: Endpoint::of_servers(text, Reading::Application)?,
         })
     };
-    texts.iter().map(read).collect()
+    texts.iter().map(read).collect_cold()
 }
 
 /// A `--claim` narrows the place of its gate to its own folder.
@@ -235,7 +235,7 @@ async fn stores_of<'s>(
         own.retain(|store| has_path(store) || all.iter().all(|named| named.path != path_of(store)));
     }
     if !own.is_empty() {
-        return own.into_iter().map(Some).collect();
+        return own.into_iter().map(Some).collect_cold();
     }
     let is_alike = |store: &Servers| store.first().protocol == place.url().protocol;
     let possible = stores

@@ -1,7 +1,9 @@
 //! The outcomes of the checks at each place, and what follows from all of them.
 
 use std::collections::BTreeMap;
+use std::iter;
 
+use crate::base::cold::CollectCold;
 use crate::setup::outcome::{Outcome, Severity};
 use crate::setup::place::Place;
 
@@ -73,7 +75,7 @@ impl<'p> Findings<'p> {
     pub(super) fn new(place: &'p Place, of_gate: Outcome) -> Findings<'p> {
         Findings {
             place,
-            outcomes: BTreeMap::from([(Check::Gate, of_gate)]),
+            outcomes: iter::once((Check::Gate, of_gate)).collect_ordered(),
             has_upstream: false,
             left: None,
         }
@@ -81,7 +83,7 @@ impl<'p> Findings<'p> {
 
     pub(crate) fn checks(&self) -> Vec<Check> {
         let of_guards = self.needs_guards().then_some(Check::Guard);
-        Check::AT_EACH_PLACE.into_iter().chain(of_guards).collect()
+        Check::AT_EACH_PLACE.into_iter().chain(of_guards).collect_cold()
     }
 
     pub(super) fn needs_guards(&self) -> bool {

@@ -63,7 +63,7 @@ fn from_json(text: &str) -> Option<Line> {
         Value::String(text) => (name, text),
         other => (name, other.to_string()),
     });
-    let mut fields: BTreeMap<String, String> = texts.collect_cold();
+    let mut fields: BTreeMap<String, String> = texts.collect_ordered();
     Some(Line {
         time: fields.remove("timestamp")?.parse().ok()?,
         message: fields.remove("message").unwrap_or_default(),

@@ -8,6 +8,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::request::Tried;
+use crate::base::cold::CollectCold;
 use crate::decide::rules::fold::folded;
 
 /// Captures, and the fixed texts around them.
@@ -24,8 +25,11 @@ impl Mixed {
     pub(super) fn new(texts: Vec<String>, names: Vec<Box<str>>) -> Mixed {
         Mixed {
             names: names.into(),
-            folded_texts: texts.iter().map(|text| folded(text).collect()).collect(),
-            texts: texts.into_iter().map(Into::into).collect(),
+            folded_texts: texts
+                .iter()
+                .map(|text| folded(text).collect_cold())
+                .collect_cold(),
+            texts: texts.into_iter().map(Into::into).collect_cold(),
         }
     }
 
@@ -94,7 +98,7 @@ impl Mixed {
                 &self.texts
             },
             found: match fold_case && !text.is_ascii() {
-                true => Cow::Owned(folded(text).collect()),
+                true => Cow::Owned(folded(text).collect_cold()),
                 false => Cow::Borrowed(text),
             },
             fold_case,

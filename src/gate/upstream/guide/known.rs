@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::base::cold::CollectCold;
 use crate::config::Listener;
 
 /// What is known about one store.
@@ -59,7 +60,7 @@ impl Subject {
         Some(Subject {
             listener: listener.name.to_string(),
             protocol: listener.protocol.to_owned(),
-            hosts: several.hosts.iter().map(ToString::to_string).collect(),
+            hosts: several.hosts.iter().map(ToString::to_string).collect_cold(),
             service: listener
                 .sentinels
                 .as_ref()

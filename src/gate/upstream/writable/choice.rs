@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::config::Url;
 use crate::gate::upstream::asking::{PollError, Polled};
 use crate::gate::upstream::guide::{Finding, Known, Server};
@@ -181,7 +181,7 @@ impl Memory {
         let present = hosts.iter().position(|host| Some(&host.url) == present);
         let is_complete = hosts.iter().all(|host| host.polled.is_some());
         let is_fit = |at: &usize| hosts[*at].writable_since.is_some() && self.why_old(*at).is_none();
-        let fit: Vec<usize> = (0..hosts.len()).filter(is_fit).collect();
+        let fit: Vec<usize> = (0..hosts.len()).filter(is_fit).collect_cold();
         let troubles = self.troubles(hosts);
         let Some(chosen) = present.filter(|at| fit.contains(at)).or(fit.first().copied()) else {
             return match present.filter(|at| self.may_still_write(*at, &hosts[*at])) {
@@ -323,7 +323,7 @@ impl Memory {
             )),
             Err(error) => Some(error.of(&host.url)),
         };
-        hosts.iter().enumerate().filter_map(trouble).collect()
+        hosts.iter().enumerate().filter_map(trouble).collect_cold()
     }
 }
 

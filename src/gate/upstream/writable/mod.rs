@@ -16,6 +16,7 @@ use super::address::addresses_of;
 use super::any_member::AnyMember;
 use super::asking::{Member, PollError, PollTimes, keep_asking};
 use super::guide::{Finding, Guide, Search};
+use crate::base::cold::CollectCold;
 use crate::config::{Upstream, Url};
 use crate::observe::UpstreamState;
 
@@ -33,7 +34,7 @@ pub(crate) fn search_writable<M: Member<Answer = Role>>(
         .hosts
         .iter()
         .map(|host| AnyMember::new(member(upstream.at(host))))
-        .collect();
+        .collect_cold();
     Box::pin(follow(guide, several.hosts, members))
 }
 
@@ -45,7 +46,7 @@ async fn follow(guide: Guide, urls: Vec<Url>, members: Vec<AnyMember<Role>>) {
         let sender = sender.clone();
         tasks.spawn(async move { keep_asking(&member, times, &Notify::new(), (at, sender)).await }.boxed());
     }
-    let mut hosts: Vec<Host> = urls.into_iter().map(Host::new).collect();
+    let mut hosts: Vec<Host> = urls.into_iter().map(Host::new).collect_cold();
     while let Some((at, polled)) = answers.recv().await {
         hosts[at].note_poll(polled, Instant::now());
         let present = guide.route.server();

@@ -19,6 +19,7 @@ use super::history::{History, Origin};
 use super::member::Member;
 use super::settings::{DEADLINE, Settings};
 use super::values::Keys;
+use crate::base::cold::CollectCold;
 use crate::net::erased::{Erased, Question, erase};
 
 /// All members, and the keys that this instance uses there.
@@ -94,7 +95,7 @@ impl Cluster {
             .map(|endpoint| Member::new(endpoint, &settings));
         Cluster {
             keys: Keys::below(&settings.prefix),
-            members: members.collect(),
+            members: members.collect_cold(),
             preferred: watch::Sender::new(0),
             history: Mutex::default(),
             trouble: Mutex::new(None),

@@ -3,7 +3,7 @@
 //! A member's status has the quota only since etcd 3.6, and some versions show the status only to `root`. Its
 //! `/metrics` have both numbers, unless it serves HTTP at another address.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -55,7 +55,7 @@ impl Space {
 
 /// What the members have last said, by their places among the endpoints.
 #[derive(Default)]
-pub(super) struct Spaces(Mutex<BTreeMap<usize, Option<Space>>>);
+pub(super) struct Spaces(Mutex<HashMap<usize, Option<Space>>>);
 
 impl Spaces {
     pub(super) fn fullest(&self) -> Option<Space> {

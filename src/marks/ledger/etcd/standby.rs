@@ -7,6 +7,7 @@ use super::cluster::{Answer, Cluster, keys_read};
 use super::history::{History, Origin, Trust};
 use super::settings::DEADLINE;
 use super::values::{self, DecodeError, IdentityValue, Keys, MarkerValue, OwnerValue};
+use crate::base::cold::CollectCold;
 
 /// Everything below the prefix except the marks, the floors and the audit trail.
 #[derive(Clone, Debug)]
@@ -117,7 +118,7 @@ fn judge(
     answer: &TxnResponse,
 ) -> Result<Seen, LookError> {
     let allowed = History::allows(before, origin);
-    let found: Vec<Option<KeyValue>> = keys_read(answer).collect();
+    let found: Vec<Option<KeyValue>> = keys_read(answer).collect_cold();
     let [owner, marker, identity] = found.try_into().map_err(|_| LookError::Unreachable)?;
     let identity: Option<AtRevision<IdentityValue>> = match value_of(identity, values::read_identity) {
         Err(_) if allowed.is_err() => {

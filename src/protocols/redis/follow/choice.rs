@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use self::Unconfirmed::{Disputed, OlderEpoch, Promoting, TooFew};
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::config::Url;
 
 /// What one Sentinel says.
@@ -86,7 +86,7 @@ impl Memory {
                 .iter()
                 .copied()
                 .filter(|view| view.primary == *primary)
-                .collect()
+                .collect_cold()
         };
         let mut named = views.iter().map(|view| &view.primary);
         let undisputed = named

@@ -13,6 +13,7 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::base::Buf;
+use crate::base::cold::CollectCold;
 use crate::config::{Listener, Target, Url};
 use crate::gate::upstream;
 use crate::net::as_libpq::{self, Checked};
@@ -109,7 +110,7 @@ impl Survey {
             };
             Some((address, answer.map(|answer| (answer, Instant::now())).or(known)?))
         });
-        let answers = join_all_send(answers).await.into_iter().flatten().collect();
+        let answers = join_all_send(answers).await.into_iter().flatten().collect_cold();
         Survey {
             began,
             findings,
@@ -147,7 +148,7 @@ impl Backend {
         let resolving = async { self.in_time(lookup_host(self.address()?)).await };
         let (addresses, asked) = join(resolving, self.ask(&mut found, spares_plain)).await;
         if let Some(addresses) = addresses {
-            found.addresses = addresses.collect();
+            found.addresses = addresses.collect_cold();
         }
         found.trouble = asked.err();
         found
@@ -171,7 +172,7 @@ impl Backend {
                     found.members = String::from_utf8_lossy(&text)
                         .lines()
                         .filter_map(Member::read)
-                        .collect();
+                        .collect_cold();
                     return Ok(());
                 }
                 Value::Error(text) if !text.starts_with(b"ERR") => {
@@ -184,7 +185,7 @@ impl Backend {
         if let [_, Value::Text(name), Value::Integer(_port), ..] = role.list() {
             let name = String::from_utf8_lossy(name).into_owned();
             if let Some(addresses) = self.in_time(lookup_host((name.clone(), 0))).await {
-                found.primary = Some((name, addresses.map(|address| address.ip()).collect()));
+                found.primary = Some((name, addresses.map(|address| address.ip()).collect_cold()));
             }
         }
         Ok(())
@@ -209,7 +210,11 @@ impl Findings {
 impl Member {
     fn read(line: &str) -> Option<Member> {
         let line = NodeLine::read(line)?;
-        let slots = line.slots().iter().map(|slots| (*slots).to_owned()).collect();
+        let slots = line
+            .slots()
+            .iter()
+            .map(|slots| (*slots).to_owned())
+            .collect_cold();
         let node = line.node;
         Some(Member { node, slots })
     }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
+use crate::base::cold::CollectCold;
 use crate::config::Url;
 use crate::protocols::redis::credentials::User;
 
@@ -43,5 +44,5 @@ pub(super) fn available(upstream: &Url) -> Vec<Login> {
     logins
         .filter(|shared| shared.upstream == *upstream)
         .map(|shared| shared.login.clone())
-        .collect()
+        .collect_cold()
 }

@@ -22,7 +22,7 @@ pub(super) use self::survey::{Rights, Survey, Surveyed};
 use super::link::{OwnUser, connect, log_in};
 use super::run::{INFO, run_id};
 use super::settings::Settings;
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof, Session};
@@ -60,9 +60,9 @@ pub(super) async fn prove(
             deadline,
             silent: "the session's server doesn't answer",
         };
-        let addresses: Vec<_> = sessions.iter().map(|session| session.address).collect();
+        let addresses: Vec<_> = sessions.iter().map(|session| session.address).collect_cold();
         let ask = |visit: Visit| {
-            let own = visit.places.iter().map(|at| sessions[*at].clone()).collect();
+            let own = visit.places.iter().map(|at| sessions[*at].clone()).collect_cold();
             let is_former = is_former || visit.is_former;
             findings_at(Visit { is_former, ..visit }, &logins, &cover, own)
         };
@@ -239,13 +239,13 @@ async fn check(
     let mut findings = Vec::with_capacity(sessions.len());
     for sessions in sessions.chunks(KILLS_MAX) {
         let own = sessions.iter().filter(|session| obstacle(session).is_none());
-        let ids: Vec<String> = own.map(|session| session.id.to_string()).collect();
+        let ids: Vec<String> = own.map(|session| session.id.to_string()).collect_cold();
         let kills = ids
             .iter()
             .map(|id| ["CLIENT", "KILL", "ID", id].map(str::as_bytes));
-        let kills: Vec<[&[u8]; 4]> = kills.collect();
+        let kills: Vec<[&[u8]; 4]> = kills.collect_cold();
         // A server may close a client later than it answers. So only a second kill that finds nobody is proof.
-        let twice: Vec<&[&[u8]]> = kills.iter().flat_map(|kill| [&kill[..]; 2]).collect();
+        let twice: Vec<&[&[u8]]> = kills.iter().flat_map(|kill| [&kill[..]; 2]).collect_cold();
         link.send(&twice).await?;
         for session in sessions {
             findings.push(match obstacle(session) {
@@ -266,7 +266,7 @@ async fn check(
         ((Finding::Gone, false), Some(why)) => Finding::Unprovable(NoProof::Uncovered(Arc::clone(why))),
         ((finding, _), _) => finding,
     });
-    Ok(weighed.collect())
+    Ok(weighed.collect_cold())
 }
 
 /// Also says whether the first kill has found the session.

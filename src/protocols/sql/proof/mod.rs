@@ -23,6 +23,7 @@ pub(crate) use self::trial::try_rights;
 use super::Dialect;
 pub(crate) use super::identity::{Identity, ProofState};
 use super::link::End;
+use crate::base::cold::CollectCold;
 use crate::config::{Cover, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof};
 use crate::gate::PROOF_MAX;
@@ -150,7 +151,7 @@ pub(crate) async fn prove<
     cover: &Cover,
     open: impl Fn(&Url, &Upstream, Option<&str>) -> F + Sync,
 ) -> Vec<Finding> {
-    let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect();
+    let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect_cold();
     let is_at = |at: usize, server: &Url| {
         let identity = identities[at].as_ref();
         identity.is_some_and(|identity| identity.server == server.to_string())
@@ -162,7 +163,7 @@ pub(crate) async fn prove<
     let patience = PROOF_MAX / (servers.len() as u32 + 1);
     let mut findings = vec![Finding::Unprovable(UNKNOWN.into()); cases.len()];
     for server in &servers {
-        let places: Vec<usize> = (0..cases.len()).filter(|at| is_at(*at, server)).collect();
+        let places: Vec<usize> = (0..cases.len()).filter(|at| is_at(*at, server)).collect_cold();
         let lookout = Lookout {
             server: &upstream.at(server),
             route,
@@ -172,13 +173,13 @@ pub(crate) async fn prove<
         let addresses: Vec<_> = places
             .iter()
             .map(|at| identities[*at].as_ref()?.address)
-            .collect();
+            .collect_cold();
         let ask = |visit: Visit| {
             let own = visit
                 .places
                 .iter()
                 .map(|at| Arc::clone(&cases[places[*at]]))
-                .collect();
+                .collect_cold();
             let open = &open;
             findings_at::<D, L, F>(move |database| open(server, &visit.server, database), cover, own)
         };
@@ -202,7 +203,7 @@ async fn findings_at<D: SessionQueries, L: SqlConnection, F: Future<Output = Res
         Ok::<_, Arc<str>>(found)
     };
     match looking.await {
-        Ok(found) => found.into_iter().flatten().collect(),
+        Ok(found) => found.into_iter().flatten().collect_cold(),
         Err(why) => vec![Finding::Unprovable(why.into()); cases.len()],
     }
 }
@@ -280,8 +281,8 @@ async fn look<D: SessionQueries>(
             .then_some(other)
             .ok_or_else(|| ELSEWHERE.into())
     };
-    let identities: Vec<_> = cases.iter().map(here).collect();
-    let sessions: Vec<&Identity> = identities.iter().flatten().collect();
+    let identities: Vec<_> = cases.iter().map(here).collect_cold();
+    let sessions: Vec<&Identity> = identities.iter().flatten().collect_cold();
     let mut found = Vec::new();
     if !sessions.is_empty() && conn.is_free() {
         found = match D::end(conn, &sessions).await {
@@ -297,7 +298,7 @@ async fn look<D: SessionQueries>(
         Ok(_) => found.next(),
         Err(why) => Some(Finding::Unprovable(why)),
     };
-    Ok(identities.into_iter().map(finding).collect())
+    Ok(identities.into_iter().map(finding).collect_cold())
 }
 
 /// Takes proof back for the sessions whose work may outlive them. `database` is that of the connection.

@@ -8,6 +8,7 @@ use hyper::Response;
 use memchr::memmem::find;
 
 use super::login;
+use crate::base::cold::CollectCold;
 use crate::clients::http::field;
 use crate::setup::draft::{Draft, Position, Yaml, yaml};
 use crate::setup::stores::drafting::{firewall, source_for_store, upstream_tls};
@@ -92,7 +93,7 @@ fn all_rules(draft: &mut Draft, listener: &str, folders: &[Location<'_>]) -> Vec
     let each = folders
         .iter()
         .flat_map(|folder| rules(draft, listener, &folder.path));
-    each.collect()
+    each.collect_cold()
 }
 
 fn rules(draft: &mut Draft, listener: &str, path: &str) -> [Yaml; 3] {

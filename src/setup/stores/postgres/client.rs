@@ -5,6 +5,7 @@ use tokio_postgres::{Config, SimpleQueryMessage};
 
 use super::Postgres;
 use super::demand::Demand;
+use crate::base::cold::CollectCold;
 use crate::clients::ClientError;
 use crate::clients::postgres::{Connection, log_in};
 use crate::endpoint::tls::Tls;
@@ -34,7 +35,7 @@ impl Database for Postgres {
             _ => None,
         };
         let messages = messages.map_err(|error| Failure::Statement(error.into()))?;
-        Ok(messages.into_iter().filter_map(first).collect())
+        Ok(messages.into_iter().filter_map(first).collect_cold())
     }
 
     fn set_for_transaction(&self, values: &[(&str, &str)]) -> String {

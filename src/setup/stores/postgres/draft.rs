@@ -8,6 +8,7 @@ use serde::Deserialize;
 
 use super::logins::{MAINTENANCE, checked_demand, maintenance, requires_password};
 use super::{Postgres, lock_down};
+use crate::base::cold::CollectCold;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::{Listener, Owner, Rule};
 use crate::setup::draft::{Draft, Position, Yaml, shell, yaml};
@@ -115,7 +116,7 @@ fn extend(draft: &mut Draft, listener: &Listener, accounts: &[Account<'_>], reso
     let rules = accounts
         .iter()
         .flat_map(|account| account.named_rules(draft, &fence, None));
-    let rules = rules.collect();
+    let rules = rules.collect_cold();
     draft.extend(listener, rules, Position::First)
 }
 
@@ -160,10 +161,10 @@ impl Reach {
     /// Another application's database may be open to this host, and closed to those of the job. Those of `other_jobs` have
     /// their own locks.
     async fn of(draft: &mut Draft, account: &Account<'_>, other_jobs: &[String]) -> io::Result<Reach> {
-        let mut closed = BTreeSet::from_iter(other_jobs.iter().cloned());
+        let mut closed: BTreeSet<String> = other_jobs.iter().cloned().collect_ordered();
         closed.retain(|database| !MAINTENANCE.contains(&&**database) && database != REPLICATION);
         if !draft.lends_address() {
-            return Ok(Reach::AllBut(closed.into_iter().collect()));
+            return Ok(Reach::AllBut(closed.into_iter().collect_cold()));
         }
         let facts = Facts::of(account).await?;
         let mut open = account.databases.clone();
@@ -175,7 +176,7 @@ impl Reach {
         Ok(match facts.filter(|facts| facts.may_create) {
             Some(Facts { all, .. }) => {
                 closed.extend(all.into_iter().filter(|database| !open.contains(database)));
-                Reach::AllBut(closed.into_iter().collect())
+                Reach::AllBut(closed.into_iter().collect_cold())
             }
             None => Reach::Only(open),
         })

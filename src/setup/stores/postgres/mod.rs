@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use self::demand::Demand;
 use super::sql::{self, Table};
 use super::{Answers, Data, Profile, Reception, Scratch, Store, Stranger};
+use crate::base::cold::CollectCold;
 use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login};
 use crate::hold::OwnPort;
@@ -59,7 +60,7 @@ impl Store for Postgres {
     }
 
     fn accounts_to_try(&self, job: &Login) -> Option<Vec<String>> {
-        Some(job.user.iter().cloned().chain(["postgres".into()]).collect())
+        Some(job.user.iter().cloned().chain(["postgres".into()]).collect_cold())
     }
 
     async fn receive(&self, stranger: Stranger<'_>, url: &Endpoint) -> Result<Reception, ClientError> {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 
 use super::client::Client;
 use super::scheme;
+use crate::base::cold::CollectCold;
 use crate::base::url::Host;
 use crate::clients::connect;
 use crate::clients::redis::replies::{Instance, address, info_fields};
@@ -100,9 +101,9 @@ impl Layout {
             .list()
             .iter()
             .filter(|one| service.as_ref().is_none_or(|service| name(one) == *service))
-            .collect();
+            .collect_cold();
         let [primary] = meant[..] else {
-            let names: Vec<String> = all.list().iter().map(name).collect();
+            let names: Vec<String> = all.list().iter().map(name).collect_cold();
             return Err(io::Error::other(format!(
                 "write redis+sentinel://{first}/NAME, with one of these names: {}",
                 names.join(", ")
@@ -115,7 +116,7 @@ impl Layout {
                 [first]
                     .into_iter()
                     .chain(others.list().iter().filter_map(|one| Instance::read(one).address))
-                    .collect::<Vec<_>>(),
+                    .collect_cold::<Vec<_>>(),
             )
         };
         let servers = with_all(Instance::read(primary).address.unwrap_or_default(), "REPLICAS").await?;
@@ -172,7 +173,7 @@ impl Layout {
                 direct,
             })
         };
-        self.servers.iter().map(of_server).collect()
+        self.servers.iter().map(of_server).collect_cold()
     }
 }
 
@@ -189,7 +190,7 @@ fn addresses_of(url: &Endpoint, nodes: &[NodeLine<'_>]) -> Vec<String> {
         .iter()
         .filter(|node| !node.is("myself"))
         .filter_map(announced);
-    [own].into_iter().chain(others).collect()
+    [own].into_iter().chain(others).collect_cold()
 }
 
 /// The address of a Sentinel that watches this server, and its name for it. Each one announces both every two seconds.
@@ -205,7 +206,7 @@ async fn greeting_sentinel(redis: &mut Client) -> Option<(String, String)> {
         .filter(|count| *count > 0)?;
     redis.ask(&["SUBSCRIBE", CHANNEL]).await.ok()?;
     let message = redis.reply().await.ok()?;
-    let words: Vec<&str> = message.list().get(2)?.as_str()?.split(',').collect();
+    let words: Vec<&str> = message.list().get(2)?.as_str()?.split(',').collect_cold();
     Some((address(words[0], words.get(1)?)?, (*words.get(4)?).to_owned()))
 }
 

@@ -17,7 +17,7 @@ use super::idle::Idleness;
 use super::membership::Membership;
 use super::values::{USE, mark_of, nested, none_below, revision_is};
 use crate::base::Token;
-use crate::base::cold::SortCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::base::pause::Pause;
 use crate::decide::crew::Level;
 use crate::decide::owner::Revision;
@@ -52,7 +52,7 @@ pub(super) async fn run(member: &Membership) -> WriterExit {
                 deleting: &deleting,
                 idleness: RefCell::new(Idleness::new(after)),
             };
-            let sweepers: Vec<Sweeper<'_>> = rules.durations().into_iter().map(sweeper).collect();
+            let sweepers: Vec<Sweeper<'_>> = rules.durations().into_iter().map(sweeper).collect_cold();
             let duty = async {
                 while is_on_duty(member, &rules) {
                     sleep(TICK).await;
@@ -220,7 +220,7 @@ impl<'m> Sweeper<'m> {
             let lateness = 2 * began.elapsed().as_millis() / self.period().as_millis();
             let at_once = batches.by_ref().take(1 << lateness.min(4));
             let deleted = join_all(at_once.map(|batch| self.delete(batch, floors))).await;
-            deleted.into_iter().collect::<Result<(), _>>()?;
+            deleted.into_iter().collect_cold::<Result<(), _>>()?;
         }
         Ok(())
     }
@@ -242,7 +242,10 @@ impl<'m> Sweeper<'m> {
                 due.extend(highest);
                 continue;
             }
-            let trial: Vec<TxnOp> = highest.iter().map(|mark| TxnOp::txn(self.tests(mark))).collect();
+            let trial: Vec<TxnOp> = highest
+                .iter()
+                .map(|mark| TxnOp::txn(self.tests(mark)))
+                .collect_cold();
             let answer = cluster.transact(&Txn::new().and_then(trial)).await?;
             for (mark, tested) in highest.into_iter().zip(nested(&answer)) {
                 if self.has_passed(&mark, &tested) {
@@ -264,7 +267,7 @@ impl<'m> Sweeper<'m> {
         let idle: Vec<&Due<'_>> = batch
             .iter()
             .filter(|mark| !self.idleness.borrow_mut().was_used(mark.id))
-            .collect();
+            .collect_cold();
         let deletion = |mark: &&Due<'_>| {
             TxnOp::txn(
                 self.tests(mark)
@@ -272,14 +275,14 @@ impl<'m> Sweeper<'m> {
             )
         };
         let group = |marks: &[&Due<'_>]| {
-            TxnOp::txn(Txn::new().and_then(marks.iter().map(deletion).collect::<Vec<_>>()))
+            TxnOp::txn(Txn::new().and_then(marks.iter().map(deletion).collect_cold::<Vec<_>>()))
         };
         let answer = self
-            .write(floors, idle.chunks(GROUP).map(group).collect())
+            .write(floors, idle.chunks(GROUP).map(group).collect_cold())
             .await?;
         let tested = idle.iter().zip(nested(&answer).flat_map(|group| nested(&group)));
         let gone = tested.filter(|(mark, tested)| self.has_passed(mark, tested));
-        let names: Vec<Arc<str>> = gone.map(|(mark, _)| Arc::clone(&mark.name)).collect();
+        let names: Vec<Arc<str>> = gone.map(|(mark, _)| Arc::clone(&mark.name)).collect_cold();
         self.member.keeper().inspect(|keeper| keeper.forgotten(&names));
         Ok(())
     }

@@ -11,6 +11,7 @@ use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
 
 use super::membership::{LostCase, LostId, Membership};
 use super::values::{LOST, LostValue, none_newer};
+use crate::base::cold::CollectCold;
 use crate::decide::proof::{
     Agreement, Case, Finding, LOST_RESOURCES_MAX, NameId, Session, Sighting, Stored, Wait,
 };
@@ -24,7 +25,7 @@ impl LostValue {
         LostValue {
             format: FORMAT_ALL,
             session,
-            resources: resources.iter().map(ToString::to_string).collect(),
+            resources: resources.iter().map(ToString::to_string).collect_cold(),
             sighting: None,
         }
     }
