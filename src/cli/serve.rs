@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use tracing::level_filters::LevelFilter;
 
 use super::failed::Failed;
+use crate::base::cold::CollectCold;
 use crate::config::{LogFormat, Problem, Store};
 use crate::gate::Config;
 use crate::observe::log::{self, Options, Style};
@@ -17,10 +18,9 @@ use crate::server::{self, Source};
 /// Runs the gate that the configuration at `path` describes.
 pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
     let (config, warnings) = super::load(path)?;
-    if let Store::File { path: folder } = &config.store
-        && let Some(why) = crate::config::missed_marks(folder, path)
-    {
-        return Err(Failed::wrong(format!("{}: store.path: {why}", path.display())));
+    // `server::run` refuses this too, but it is a mistake in the configuration, and has that exit code.
+    if let Some(why) = server::missed_marks(&config.store, path) {
+        return Err(Failed::wrong(why));
     }
     let file = config.log.file.clone();
     let options = Options {
@@ -68,7 +68,7 @@ fn warn_of_the_folder(config: &Config, warnings: &[Problem]) {
     let of_folder = warnings
         .iter()
         .filter(|warning| super::is_about_the_folder(warning));
-    let mut lines: Vec<String> = of_folder.map(Problem::to_string).collect();
+    let mut lines: Vec<String> = of_folder.map(Problem::to_string).collect_cold();
     if matches!(path.join("marks").try_exists(), Ok(false)) {
         let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
         lines.push(format!("{}: {}", folder.display(), record::NEW_STORE));

@@ -12,7 +12,7 @@ pub(crate) struct Erased(Box<dyn Any>);
 /// The wait for such an answer.
 pub(crate) type Answering<'a, E> = LocalBoxFuture<'a, Result<Erased, E>>;
 
-/// It can be asked several times, each time of a server `C`.
+/// Asks a server `C`. It can be called again, also for another server.
 pub(crate) type Question<'a, C, E> = dyn Fn(C) -> Answering<'a, E> + 'a;
 
 impl Erased {

@@ -47,6 +47,7 @@ use self::running::Running;
 use self::signals::Signals;
 pub use self::store::settings;
 use self::systemd::Systemd;
+use crate::config::{self, Store};
 use crate::gate::{Config, Loaded};
 use crate::marks::keeper::Keeper;
 use crate::marks::ledger::{SettleAfter, StoreError, etcd, file};
@@ -72,7 +73,8 @@ pub enum Failure {
     /// The store in etcd can't be read, or what is configured for it can't be used.
     #[error(transparent)]
     OpenEtcd(#[from] etcd::OpenError),
-    /// The store has marks that can't be compared with the tokens of the rules, or memos that can't be read.
+    /// The store has marks that can't be compared with the tokens of the rules, or memos that can't be read. Or it
+    /// has no marks, while there are some beside the configuration.
     #[error("{0}")]
     OtherKinds(String),
     /// An address can't be listened on.
@@ -111,7 +113,19 @@ pub enum Failure {
 /// # Errors
 /// [`Failure`]: it could not start, or its stop was unclean.
 pub fn run(config: Config, source: Source, log: Lines) -> Result<(), Failure> {
+    if let Some(why) = missed_marks(&config.store, &source.path) {
+        return Err(Failure::OtherKinds(why));
+    }
     task::runtime()?.block_on(serve(config, source, log))
+}
+
+/// Why a gate with the configuration `file` must not begin a new store.
+pub(crate) fn missed_marks(store: &Store, file: &Path) -> Option<String> {
+    let Store::File { path: folder } = store else {
+        return None;
+    };
+    let why = config::missed_marks(folder, file)?;
+    Some(format!("{}: store.path: {why}", file.display()))
 }
 
 async fn serve(config: Config, source: Source, log: Lines) -> Result<(), Failure> {

@@ -56,7 +56,8 @@ impl Sent<'_> {
 pub(super) fn malformed(format: TokenFormat) -> &'static str {
     match format {
         TokenFormat::Integer => {
-            "the token must be one integer from 0 to 18446744073709551615, without leading zeros"
+            "the token must be one integer from 0 to 18446744073709551615, without leading zeros; for a token such as 13.1, \
+             give the rule format: pair"
         }
         TokenFormat::Hex => "the token must be one number of 1 to 16 hex digits",
         TokenFormat::Pair => "the token must be one pair EPOCH.COUNTER of integers",

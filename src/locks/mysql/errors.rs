@@ -13,7 +13,7 @@ use crate::locks::sql::lost;
 impl From<Error> for Trouble {
     fn from(error: Error) -> Trouble {
         let Error::Server(error) = error else {
-            return Trouble::Away(error.to_string());
+            return Trouble::Away(described(&error));
         };
         match error.code {
             code if ENDED.contains(&code) || PASSING.contains(&code) => Trouble::Away(error.message),
@@ -63,7 +63,7 @@ pub(super) fn at_login(error: Error, with_tls: bool) -> LoginError {
 pub(super) fn at_renewal(error: Error) -> Trouble {
     match error {
         Error::Server(error) if !ENDED.contains(&error.code) => Trouble::Away(error.message),
-        error => lost(&error.to_string()),
+        error => lost(&described(&error)),
     }
 }
 
@@ -74,6 +74,14 @@ pub(super) fn lacks_table<T>(result: &Result<T, Error>) -> bool {
 /// Whether the statement has waited in vain for a table or a row.
 pub(super) fn is_blocked<T>(result: &Result<T, Error>) -> bool {
     matches!(result, Err(Error::Server(error)) if error.code == 1205)
+}
+
+/// The library puts "Input/output error" twice before an error of the system.
+fn described(error: &Error) -> String {
+    match error {
+        Error::Io(IoError::Io(cause)) => cause.to_string(),
+        error => error.to_string(),
+    }
 }
 
 fn refused(text: &str, cure: &str) -> Trouble {
@@ -92,3 +100,17 @@ const PASSING: [u16; 27] = [
     1047, 1180, 3100, 3101, 3796, // A cluster can't commit at present.
     1043, // The handshake was cut short.
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_the_system_is_shown_in_its_own_words() {
+        let refused = || Error::from(std::io::Error::from(ErrorKind::ConnectionRefused));
+        assert!(matches!(Trouble::from(refused()), Trouble::Away(why) if why == "connection refused"));
+        assert!(
+            matches!(at_renewal(refused()), Trouble::Lost(why) if why.ends_with("ended: connection refused"))
+        );
+    }
+}
