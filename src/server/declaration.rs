@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::succession::One;
 use crate::base::TokenFormat;
-use crate::base::cold::CollectCold;
+use crate::base::cold::{CollectCold, SortCold};
 use crate::decide::rules::{Fenced, Mode, Shape, ShapePart};
 use crate::gate::Config;
 
@@ -298,11 +298,11 @@ impl Names {
 /// The keys of a rule that decide which requests it fences, and under which names.
 fn naming_keys(rule: &Value) -> Value {
     let kept = RULE_KEYS.map(|key| Some((key.to_owned(), rule.get(key)?.clone())));
-    let mut naming_keys = Value::Object(kept.into_iter().flatten().collect_cold());
+    let mut naming_keys = Value::Object(kept.into_iter().flatten().collect_ordered());
     drop_defaults(&mut naming_keys);
     if let Some(Value::Array(fences)) = naming_keys.get_mut("fences") {
         fences.iter_mut().for_each(drop_defaults);
-        fences.sort_by_cached_key(Value::to_string);
+        fences.sort_cold_by_key(Value::to_string);
     }
     naming_keys
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use etcd_client::{BalancedChannelBuilder, Channel, Client, ConnectOptions, Error};
 use http::Uri;
+use http::uri::Scheme;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::sync::mpsc::{self, Sender};
@@ -16,7 +17,7 @@ use tower::{BoxError, ServiceExt, service_fn};
 
 use super::Login;
 use crate::base::Buf;
-use crate::net::{ClientTls, Duplex, FailureSlot, dial};
+use crate::net::{ClientTls, Duplex, FailureSlot, Stream, dial};
 
 /// The client connects with its first request. A member without a leader refuses at once. An `https` endpoint needs
 /// `tls`. Requests carry the token of `login`, and `tune` sets the time limits.
@@ -27,24 +28,25 @@ pub(crate) async fn client(
     tune: fn(Endpoint) -> Endpoint,
 ) -> Result<Client, Error> {
     let uri: Uri = endpoint.parse()?;
-    // For `https`, tonic would add its own TLS.
+    if uri.scheme() == Some(&Scheme::HTTPS) && tls.is_none() {
+        return Err(Error::InvalidArgs(format!("{endpoint} needs TLS")));
+    }
+    // For `https`, the libraries would want TLS of their own.
     let plain = endpoint.replacen("https://", "http://", 1);
-    let channel = match tls {
-        Some(tls) => secure(&tune(plain.parse::<Uri>()?.into()).origin(uri), tls),
-        None => Channel::Tonic(tune(uri.into()).connect_lazy()),
-    };
-    let channel = login.around(channel);
+    let tuned = tune(plain.parse::<Uri>()?.into()).origin(uri);
+    let channel = login.around(lazy_channel(&tuned, tls));
     // The library announces the endpoint to the channel, and fails if nobody listens.
     let (announcements, _unread) = mpsc::channel(1);
     let options = ConnectOptions::new().with_require_leader(true);
     Client::connect_with_balanced_channel([plain], Some(options), Ready(channel, announcements)).await
 }
 
-fn secure(endpoint: &Endpoint, tls: &ClientTls) -> Channel {
+fn lazy_channel(endpoint: &Endpoint, tls: Option<&ClientTls>) -> Channel {
     let host = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']);
+    let usual_port = if tls.is_some() { 443 } else { 80 };
     let member = Arc::new(Member {
-        address: (host.to_owned(), endpoint.uri().port_u16().unwrap_or(443)),
-        tls: tls.for_host(host),
+        address: (host.to_owned(), endpoint.uri().port_u16().unwrap_or(usual_port)),
+        tls: tls.map(|tls| tls.for_host(host)),
         failure: Mutex::default(),
     });
     let dialled = Arc::clone(&member);
@@ -61,7 +63,7 @@ fn secure(endpoint: &Endpoint, tls: &ClientTls) -> Channel {
 
 struct Member {
     address: (String, u16),
-    tls: ClientTls,
+    tls: Option<ClientTls>,
     /// That of the newest connection.
     failure: Mutex<FailureSlot>,
 }
@@ -71,8 +73,14 @@ impl Member {
         *self.failure.lock() = FailureSlot::default();
         let socket = dial(self.address.clone()).await?;
         socket.set_nodelay(true)?;
-        let mut stream = self.tls.connect(socket).await?;
-        *self.failure.lock() = stream.failure_slot();
+        let stream = match &self.tls {
+            Some(tls) => {
+                let mut stream = tls.connect(socket).await?;
+                *self.failure.lock() = stream.failure_slot();
+                stream
+            }
+            None => Stream::tcp(socket),
+        };
         Ok(TokioIo::new(Duplex::new(stream, Buf::default())))
     }
 }
@@ -85,5 +93,16 @@ impl BalancedChannelBuilder for Ready {
 
     fn balanced_channel(self, _: usize) -> Result<(Channel, Sender<Change<Uri, Endpoint>>), Error> {
         Ok((self.0, self.1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_https_endpoint_is_never_used_without_tls() {
+        let made = client("https://127.0.0.1:1", None, &Login::new(None), |usual| usual).await;
+        assert!(matches!(made, Err(Error::InvalidArgs(_))));
     }
 }
