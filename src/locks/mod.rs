@@ -434,6 +434,11 @@ impl ServiceUrl {
         service_of(&self.text).map_or(name, |service| service.naming.plain(name))
     }
 
+    /// Whether a lock's keys are below its name and a slash.
+    pub(crate) fn has_keys_below_names(&self) -> bool {
+        service_of(&self.text).is_ok_and(|service| service.naming == Naming::KeyPrefix)
+    }
+
     /// What is probably not meant as the URL has it.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();

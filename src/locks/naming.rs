@@ -10,6 +10,8 @@ use crate::endpoint::lock_url::LockUrl;
 pub(super) enum Naming {
     /// Only equal names.
     Exact,
+    /// Only equal names. A lock's keys are below its name and a slash.
+    KeyPrefix,
     /// A name is a path below the URL's path. Slashes at its ends don't count.
     Path,
     /// Also two spellings of one integer.
@@ -31,7 +33,7 @@ impl Naming {
     pub(super) fn plain(self, name: &str) -> &str {
         match self {
             Naming::Path => name.trim_matches('/'),
-            Naming::Exact | Naming::Integers | Naming::AnyCase => name,
+            Naming::Exact | Naming::KeyPrefix | Naming::Integers | Naming::AnyCase => name,
         }
     }
 
@@ -43,7 +45,7 @@ impl Naming {
                 .to_owned(),
             (Naming::Integers, Ok(number)) => number.to_string(),
             (Naming::AnyCase, _) => name.to_lowercase(),
-            (Naming::Exact | Naming::Integers, _) => name.to_owned(),
+            (Naming::Exact | Naming::KeyPrefix | Naming::Integers, _) => name.to_owned(),
         };
         Rank { name, service }
     }

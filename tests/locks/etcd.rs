@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, Certificate, TlsOptions};
 
+use crate::harness::backends::free_port;
 use crate::harness::etcd::{Etcd, Forwarder, Mode, PASSWORD, Setup, SlowLogins, far_away};
 use crate::harness::gate::{self, Gate, Pki, RULE, Stub, ask, program, sleep_until, start_with, wait_until};
 
@@ -131,6 +132,7 @@ fn refusals_and_risks_are_told_with_their_cure() {
     assert_says(&["--lock", &with_login(&job)], 0, "");
     for (url, cure) in [
         (format!("{url}/2"), "part of the lock's name"),
+        (format!("{url},{url}"), "the scheme only once"),
         (format!("{url}?timeout=3"), "unknown option \"timeout\""),
         (format!("{url}?cacert=ca.pem"), "etcds://"),
         (url.replace("etcd", "etcd+grpc"), "etcds://"),
@@ -176,6 +178,43 @@ fn refusals_and_risks_are_told_with_their_cure() {
 }
 
 #[test]
+fn the_wrong_scheme_is_told_with_the_right_one() {
+    let pki = Pki::new();
+    for (etcd, scheme, cure) in [
+        (Etcd::one(), "etcds", "has no TLS, write etcd://"),
+        (with_tls(&pki).start(), "etcd", "has TLS, write etcds://"),
+    ] {
+        let lock = format!("{scheme}://127.0.0.1:{}/job", etcd.members[0].client_port);
+        assert_says(&["--lock", &lock, "--try"], 125, cure);
+    }
+    let (code, said) = run(&[
+        "--lock",
+        &format!("etcd://127.0.0.1:{}/job", free_port()),
+        "--try",
+    ]);
+    assert!(code == 125 && !said.contains("TLS"), "{said}");
+}
+
+/// The user has the right to `locks/`, but not to `locks`.
+#[test]
+fn a_gate_watches_one_lock_with_the_right_to_its_keys_alone() {
+    let mut etcd = Etcd::one();
+    etcd.require_login();
+    let url = with_login(&etcd.endpoint(0).replace("http", "etcd"));
+    let (_stub, gate) = start_with(gate::Setup::rules(RULE).top(&format!(
+        "locks: [{{ name: jobs, url: '{url}', lock: locks, resource: 'bucket/{{bucket}}' }}]"
+    )));
+    let mut holder = Job::start(&["--lock", &url, "--name", "locks"]);
+    let token = holder.token();
+    gate.send(ask("PUT", "/docs/a").token(&token)).is_ok();
+    holder.finish();
+    wait_until("the refusal of the old holder", || {
+        gate.send(ask("PUT", "/docs/a").token(&token)).status == 412
+    });
+    assert!(!gate.log().contains("permission denied"), "{}", gate.log());
+}
+
+#[test]
 fn a_ttl_that_etcd_raises_is_told() {
     let etcd = Setup::members(1).flag("--election-timeout=2000").start();
     let lock = etcd.endpoint(0).replace("http", "etcd") + "/job";
@@ -189,13 +228,7 @@ fn a_ttl_that_etcd_raises_is_told() {
 #[test]
 fn a_far_etcd_with_tls_and_a_login_keeps_a_job() {
     let (pki, keys) = (Pki::new(), tempfile::tempdir().unwrap());
-    let mut setup = Setup::members(1)
-        .jwt(&keys, "5m")
-        .flag(&format!("--cert-file={}", pki.show("server.pem")))
-        .flag(&format!("--key-file={}", pki.show("server.key")));
-    let authority = Certificate::from_pem(std::fs::read(pki.path("ca.pem")).unwrap());
-    setup.tls = Some(TlsOptions::new().ca_certificate(authority));
-    let mut etcd = setup.start();
+    let mut etcd = with_tls(&pki).jwt(&keys, "5m").start();
     etcd.require_login();
     let mut jobs = [600, 1000].map(|ms| {
         let port = far_away(etcd.members[0].client_port, Duration::from_millis(ms));
@@ -283,6 +316,15 @@ pub fn run(options: &[&str]) -> (i32, String) {
 pub fn assert_says(options: &[&str], code: i32, words: &str) {
     let said = run(options);
     assert!(said.0 == code && said.1.contains(words), "{options:?}: {said:?}");
+}
+
+fn with_tls(pki: &Pki) -> Setup {
+    let mut setup = Setup::members(1)
+        .flag(&format!("--cert-file={}", pki.show("server.pem")))
+        .flag(&format!("--key-file={}", pki.show("server.key")));
+    let authority = Certificate::from_pem(std::fs::read(pki.path("ca.pem")).unwrap());
+    setup.tls = Some(TlsOptions::new().ca_certificate(authority));
+    setup
 }
 
 fn with_login(url: &str) -> String {

@@ -203,6 +203,7 @@ fn users_whose_login_expires_or_changes_are_logged_in_again() {
     let stands_by = Instance::start(wrong);
     let why = wait_for("a reason", || stands_by.agent.status().unreachable);
     assert!(why.contains("authentication failed"), "{why}");
+    assert!(why.ends_with("check store.username and its password"), "{why}");
     let mut elsewhere = with_login;
     elsewhere.prefix = "/not/allowed/".to_owned();
     let stands_by = Instance::start(elsewhere);

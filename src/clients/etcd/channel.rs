@@ -15,7 +15,7 @@ use tonic::transport::channel::Change;
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt, service_fn};
 
-use super::Login;
+use super::{Login, chain};
 use crate::base::Buf;
 use crate::net::{ClientTls, Duplex, FailureSlot, Stream, dial};
 
@@ -48,17 +48,19 @@ fn lazy_channel(endpoint: &Endpoint, tls: Option<&ClientTls>) -> Channel {
         address: (host.to_owned(), endpoint.uri().port_u16().unwrap_or(usual_port)),
         tls: tls.map(|tls| tls.for_host(host)),
         failure: Mutex::default(),
+        contact: Mutex::new(Contact::None),
     });
     let dialled = Arc::clone(&member);
     let channel =
         endpoint.connect_with_connector_lazy(service_fn(move |_: Uri| Arc::clone(&dialled).connect()));
-    let explained = move |error: tonic::transport::Error| -> BoxError {
-        match member.failure.lock().get() {
-            Some(failure) => Box::new(Status::unavailable(failure.to_string())),
-            None => Box::new(error),
+    let explained = channel.map_result(move |answer| match answer {
+        Ok(answer) => {
+            *member.contact.lock() = Contact::Answered;
+            Ok(answer)
         }
-    };
-    Channel::Custom(BoxCloneSyncService::new(channel.map_err(explained)))
+        Err(error) => Err(member.explain(error)),
+    });
+    Channel::Custom(BoxCloneSyncService::new(explained))
 }
 
 struct Member {
@@ -66,22 +68,55 @@ struct Member {
     tls: Option<ClientTls>,
     /// That of the newest connection.
     failure: Mutex<FailureSlot>,
+    contact: Mutex<Contact>,
+}
+
+/// How far the newest connection has come.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Contact {
+    None,
+    Connected,
+    Answered,
 }
 
 impl Member {
     async fn connect(self: Arc<Self>) -> io::Result<TokioIo<Duplex>> {
         *self.failure.lock() = FailureSlot::default();
+        *self.contact.lock() = Contact::None;
         let socket = dial(self.address.clone()).await?;
+        *self.contact.lock() = Contact::Connected;
         socket.set_nodelay(true)?;
         let stream = match &self.tls {
             Some(tls) => {
-                let mut stream = tls.connect(socket).await?;
+                let mut stream = tls.connect(socket).await.map_err(of_handshake)?;
                 *self.failure.lock() = stream.failure_slot();
                 stream
             }
             None => Stream::tcp(socket),
         };
         Ok(TokioIo::new(Duplex::new(stream, Buf::default())))
+    }
+
+    fn explain(&self, error: tonic::transport::Error) -> BoxError {
+        if let Some(failure) = self.failure.lock().get() {
+            return Box::new(Status::unavailable(failure.to_string()));
+        }
+        if self.tls.is_none() && *self.contact.lock() == Contact::Connected {
+            let cure = "if this member has TLS, write etcds:// for a lock, and https:// for the marks";
+            return Box::new(Status::unavailable(format!("{}; {cure}", chain(&error))));
+        }
+        Box::new(error)
+    }
+}
+
+/// A member without TLS closes the connection without an answer.
+fn of_handshake(error: io::Error) -> io::Error {
+    let cure = "if this member has no TLS, write etcd:// for a lock, and http:// for the marks";
+    match error.kind() {
+        kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {
+            io::Error::new(kind, format!("{error} ({cure})"))
+        }
+        _ => error,
     }
 }
 

@@ -192,6 +192,11 @@ impl LockNames {
         })
     }
 
+    /// Whether all resources have the same lock. `prefix` is then its whole name.
+    pub(crate) fn is_one_lock(&self) -> bool {
+        self.lock.iter().all(|part| matches!(part, Part::Text(_)))
+    }
+
     /// The text with which the names of all these resources begin.
     #[must_use]
     pub fn resource_prefix(&self) -> &str {

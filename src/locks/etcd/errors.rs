@@ -41,7 +41,7 @@ impl From<Error> for Trouble {
             PERMISSION_DENIED => Trouble::Refused(format!(
                 "etcd refuses: {text}; give the user's role the right to the keys below the lock's name, as \
                  `etcdctl role grant-permission ROLE --prefix=true readwrite NAME/`. The gate and hold --follow \
-                 need only `read`"
+                 need only `read`. If the gate's `lock` has a {{part}}, its prefix is the text before that part"
             )),
             _ => Trouble::Away(text),
         }

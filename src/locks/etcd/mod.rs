@@ -40,7 +40,7 @@ pub(super) const SERVICE: Service = Service {
     schemes: &["etcd", "etcds"],
     port: 2379,
     form: Form::Name,
-    naming: Naming::Exact,
+    naming: Naming::KeyPrefix,
     example: "etcd://HOST:PORT/NAME",
     password: "ETCDCTL_USER, as name:password",
     open: |url, ttl, _| Ok(Box::new(EtcdLock::new(url, ttl)?)),

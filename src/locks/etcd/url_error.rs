@@ -12,7 +12,8 @@ pub(crate) enum EtcdUrlError {
     #[error("a URL of etcd begins with etcd://, or with etcds:// for TLS")]
     Scheme,
     #[error(
-        "this URL of etcd must not name a lock, nor have another path; make the path a part of the lock's name"
+        "this URL of etcd must not name a lock, nor have another path; make the path a part of the lock's name. Write \
+         the scheme only once, as in etcd://HOST:2379,HOST:2379"
     )]
     Path,
     #[error("the options cacert, cert and key are for TLS; write etcds://")]

@@ -280,6 +280,15 @@ impl Service {
         Ok(&mut **slot.insert(observer))
     }
 
+    /// What an observer lists and watches. For one lock, the gate may have no right to the keys of longer names.
+    fn prefix(&self) -> String {
+        let names = &self.config.names;
+        match names.is_one_lock() && self.config.url.has_keys_below_names() {
+            true => format!("{}/", names.prefix),
+            false => names.prefix.clone(),
+        }
+    }
+
     /// The service is up while no task fails. Otherwise the metric would follow the task that asked last.
     fn note<T>(&self, task: Task, outcome: &Result<T, Trouble>) {
         let mut troubles = self.troubles.lock();

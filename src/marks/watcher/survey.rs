@@ -127,7 +127,7 @@ impl Service {
         let (mut slot, mut plan, format) = (None, Plan::default(), self.config.format);
         let observer = self.observer(&mut slot)?;
         // Before the locks are read: whoever takes a free one later has at least this token.
-        let ceiling = observer.ceiling(&self.config.names.prefix).await?;
+        let ceiling = observer.ceiling(&self.prefix()).await?;
         let states = self.states(observer, &marks).await?;
         for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
             let ceiling = ceiling.or(own);
@@ -144,7 +144,7 @@ impl Service {
         // A floor must admit the oldest holder of any lock.
         let mut lowest = Token(0);
         if let Some(ceiling) = ceiling.filter(|_| !floors.is_empty())
-            && let Changes::All(locks) = observer.changes(&self.config.names.prefix).await?
+            && let Changes::All(locks) = observer.changes(&self.prefix()).await?
         {
             let tokens = locks.iter().map(|(_, state)| match state {
                 LockState::Held(holder) => holder.as_token(format).unwrap_or(Token(0)),

@@ -118,10 +118,7 @@ impl LockWatch<'_> {
         self.has_ceilings = observer.ceilings(&[]).is_some();
         let service = self.service;
         let guards_mark = |lock: &str| service.guarded.lock().contains_key(lock);
-        match observer
-            .changes_of(&service.config.names.prefix, &guards_mark)
-            .await?
-        {
+        match observer.changes_of(&service.prefix(), &guards_mark).await? {
             Changes::Some(changes) => changes
                 .into_iter()
                 .for_each(|(lock, state)| self.see(lock, state)),

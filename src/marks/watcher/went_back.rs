@@ -107,7 +107,7 @@ async fn look(
 ) -> Result<Option<String>, Box<dyn std::error::Error>> {
     let (observer, format) = (service.observer(observer)?, service.config.format);
     let (peak, floors) = (service.evidence.lock().peak, service.floors(keeper));
-    let prefix = &service.config.names.prefix;
+    let prefix = &service.prefix();
     let mut ceiling = observer.ceiling(prefix).await?;
     let scans = ceiling.is_some() && (peak.is_none() || ceiling < peak);
     let names: Vec<_> = service.evidence.lock().suspects.keys().cloned().collect_cold();

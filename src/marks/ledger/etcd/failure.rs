@@ -44,7 +44,7 @@ pub(super) enum Failure {
     #[error("etcd does not know the lease any more")]
     LeaseGone,
     /// The server refuses this user. An operator has to look.
-    #[error("etcd refuses this user: {0} (it must be allowed to read and write all keys below store.prefix)")]
+    #[error("etcd refuses this user: {0}")]
     Denied(String),
     /// The login has expired, or the users were changed since. Log in and ask again.
     #[error("etcd does not know this login any more")]
@@ -94,10 +94,14 @@ fn of_status(code: i32, text: &str) -> Failure {
     let says = |part: &str| text.contains(part);
     match code {
         _ if is_login_over(code, text) => Failure::LoginOver,
-        PERMISSION_DENIED => Failure::Denied(text.to_owned()),
+        PERMISSION_DENIED => Failure::Denied(format!(
+            "{text} (it must be allowed to read and write all keys below store.prefix)"
+        )),
         INVALID_ARGUMENT if says("too many operations") => Failure::TooManyOperations,
         INVALID_ARGUMENT if says("request is too large") => Failure::RequestTooLarge,
-        INVALID_ARGUMENT if says("authentication failed") => Failure::Denied(text.to_owned()),
+        INVALID_ARGUMENT if says("authentication failed") => {
+            Failure::Denied(format!("{text}; check store.username and its password"))
+        }
         RESOURCE_EXHAUSTED if says("database space exceeded") => Failure::NoSpace,
         RESOURCE_EXHAUSTED if says("too many requests") => Failure::Busy,
         // The server's limit on a whole message, which it checks before it reads the request.
