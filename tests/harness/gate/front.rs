@@ -50,6 +50,10 @@ const HTTP_1_ONLY: &[(&str, &str)] = &[
         "an_urgent_byte_does_not_end_a_large_body",
         "its client speaks HTTP/1.0 and waits for the end of the connection",
     ),
+    (
+        "a_write_that_its_client_breaks_off_is_followed_too",
+        "it sends a malformed chunk, which HTTP/2 does not have",
+    ),
 ];
 
 impl Front {

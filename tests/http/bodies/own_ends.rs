@@ -37,6 +37,11 @@ fn start(setup: Setup, enough: &'static str) -> (Gate, Receiver<TcpStream>) {
     (setup.start(backend.port), at_work)
 }
 
+/// For a client that speaks HTTP/2 itself.
+fn without_translator() -> Setup {
+    long_settle_after().front(gate::Front::Http1)
+}
+
 fn begin_json(gate: &Gate) -> Conn {
     let mut old = Conn::open(gate.port);
     old.send(head("POST", "/orders/1", Some(33), None, &[CHUNKED]) + "2\r\n{}\r\n");
@@ -112,7 +117,7 @@ fn a_new_holder_waits_until_the_store_has_finished_with_a_cut_write() {
 #[test]
 fn an_http2_stream_without_its_end_is_followed_in_the_same_way() {
     for (body, is_reset) in [("", false), ("{}", false), ("{}", true)] {
-        let (gate, at_work) = start(long_settle_after(), body);
+        let (gate, at_work) = start(without_translator(), body);
         let client = h2::Client::open(gate.port);
         let mut old = client.begin(&put("/orders/1", 33).chunked(9));
         old.offer(body, false);
@@ -249,7 +254,7 @@ fn an_end_that_is_too_long_to_hold_back_is_followed() {
 #[test]
 fn bodies_with_a_length_of_their_own_arrive_whole() {
     let stub = Stub::start();
-    let gate = long_settle_after().start(stub.port);
+    let gate = without_translator().start(stub.port);
     let client = h2::Client::open(gate.port);
     for (size, own) in [
         (50, 1),
