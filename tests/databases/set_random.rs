@@ -37,7 +37,7 @@ fn postgres_scanner_finds_the_value_that_the_server_takes() {
             &["SET", "fencegate.token", "=", "$a$$$3$a$"],
         ],
     };
-    for _ in 0..rounds(3000, 200_000) {
+    for _ in 0..texts() {
         let (sql, conforming) = (language.text(&mut dice), dice.pick(&["on", "off"]));
         server.run(&format!(
             "SET fencegate.token = 'before'; SET standard_conforming_strings = {conforming}"
@@ -93,7 +93,7 @@ fn mysql_scanner_finds_the_variable_that_the_server_sets() {
             &["/*!50000 SELECT*/", "33", "INTO", "@fencegate.token"],
         ],
     };
-    for _ in 0..rounds(3000, 200_000) {
+    for _ in 0..texts() {
         let (sql, mode) = (
             language.text(&mut dice),
             dice.pick(&["", "NO_BACKSLASH_ESCAPES", "ANSI_QUOTES"]),
@@ -182,6 +182,12 @@ fn in_pieces<C: Conversation>(
             (bytes, come) = (&bytes[len..], come - len);
         }
     }
+}
+
+/// How many texts a test tries. `FENCEGATE_ROUNDS` only raises that, because [`Tally::check`] needs enough of them.
+fn texts() -> u64 {
+    const USUAL: u64 = 3000;
+    rounds(USUAL, 200_000).max(USUAL)
 }
 
 /// Texts that the server has run.

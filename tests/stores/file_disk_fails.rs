@@ -129,7 +129,10 @@ impl Drop for LedgerProcess {
 #[test]
 #[ignore = "the child process of the other tests in this file"]
 fn takes_orders() {
-    let opened = open(&folder_from_parent()).unwrap();
+    let Some(folder) = folder_from_parent() else {
+        return;
+    };
+    let opened = open(&folder).unwrap();
     println!("> opened");
     for line in std::io::stdin().lines() {
         let line = line.unwrap();

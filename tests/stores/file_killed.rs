@@ -82,7 +82,10 @@ fn every_acknowledged_mark_survives_kill_at_any_moment() {
 #[ignore = "the child process of other tests in this file"]
 fn raises_until_it_is_killed() {
     println!("begin");
-    let opened = open(&folder_from_parent()).unwrap();
+    let Some(folder) = folder_from_parent() else {
+        return;
+    };
+    let opened = open(&folder).unwrap();
     let highest = opened.marks.values().max().copied().unwrap_or(0);
     // At most 20 changes are unanswered at a time.
     let (start, end) = std::sync::mpsc::sync_channel(20);

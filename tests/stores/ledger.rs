@@ -136,8 +136,7 @@ pub fn spawn_child(name: &str, folder: &Path, more: &[(&str, PathBuf)]) -> Child
 }
 
 /// The folder that [`spawn_child`] has passed to this process.
-pub fn folder_from_parent() -> PathBuf {
-    std::env::var_os("FENCEGATE_FOLDER")
-        .expect("another test starts this one and sets FENCEGATE_FOLDER")
-        .into()
+/// `None` if no test has started this one, as under `--ignored`.
+pub fn folder_from_parent() -> Option<PathBuf> {
+    std::env::var_os("FENCEGATE_FOLDER").map(PathBuf::from)
 }

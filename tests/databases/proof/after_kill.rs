@@ -148,6 +148,11 @@ fn with_the_recipe_for_pools_idle_connections_to_other_stores_cost_no_wait() {
         .iter()
         .zip(users.lines().filter(|line| line.starts_with("CREATE")))
     {
+        // As the guide's comment says.
+        let statements = match db.is_oracle {
+            true => statements.replace("CONNECTION ADMIN", "CONNECTION_ADMIN"),
+            false => statements.to_owned(),
+        };
         db.direct()
             .run(&statements.replace("gate", "pools").replace("SECRET", PASSWORD));
     }

@@ -33,7 +33,9 @@ const CONFIG: &str = "FENCEGATE_TEST_CONFIG";
 #[test]
 #[ignore = "the child process of a_stale_set_is_refused"]
 fn it_serves_where_it_is_started_as_the_gate() {
-    let path = std::env::var_os(CONFIG).unwrap();
+    let Some(path) = std::env::var_os(CONFIG) else {
+        return;
+    };
     let path = Path::new(&path);
     let (config, _) = load(path).unwrap_or_else(|problems| panic!("{problems}"));
     let log = log::start(Options {
