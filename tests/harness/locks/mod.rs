@@ -166,7 +166,9 @@ impl Service {
 
     /// Lets the server run until the test program ends, so that tests can share it. Returns its port.
     pub fn keep(self) -> u16 {
-        let script = format!("kill -QUIT {}; sleep 1; rm -rf \"$0\"", self.child.id());
+        let pid = self.child.id();
+        // Oracle's MySQL can hang if its files vanish during a slow shutdown.
+        let script = format!("kill -QUIT {pid}; sleep 1; kill -KILL {pid}; rm -rf \"$0\"");
         at_exit(&script, self.folder.path());
         std::mem::ManuallyDrop::new(self).port
     }

@@ -28,7 +28,9 @@ fn all_accidents() {
 #[ignore = "takes minutes"]
 fn all_accidents_with_a_short_ttl() {
     assert_keeps_its_word(&mut Members::start(6), &ALL);
-    assert_keeps_its_word(&mut Members::start(3), &ALL[..3]);
+    // This ttl outlasts no election. Without a pre-vote, a follower that was cut off forces one when it returns.
+    let setup = Setup::members(3).flag("--pre-vote=true");
+    assert_keeps_its_word(&mut Members::start_with(setup, 3), &ALL[..3]);
 }
 
 /// A leader wakes from a pause, and answers a keep-alive before it hears of its successor. Then the holder
@@ -71,8 +73,12 @@ struct Members {
 
 impl Members {
     fn start(ttl_seconds: u64) -> Members {
+        Members::start_with(Setup::members(3), ttl_seconds)
+    }
+
+    fn start_with(setup: Setup, ttl_seconds: u64) -> Members {
         let keys = tempfile::tempdir().unwrap();
-        let mut etcd = Setup::members(3).jwt(&keys, "5m").with_network().start();
+        let mut etcd = setup.jwt(&keys, "5m").with_network().start();
         etcd.require_login();
         Members {
             ports: etcd.members.iter().map(|member| member.client_port).collect(),
