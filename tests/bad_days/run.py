@@ -3,8 +3,8 @@ select disturbances, for example `reloads`.
 
 First the holders run without disturbances, and the script measures their slowest request. Then it repeats all
 disturbances. There must be no faults: a fault is a request that takes ten times as long as the slowest one, that gets no
-answer, or that is refused without a reason. Needs nginx, redis-server, h2load and a built gate (`FENCEGATE=PATH`, or
-target/release/fencegate).
+answer, or that is refused without a reason. Time in which nginx itself lets a new connection wait does not count for HTTP.
+Needs nginx, redis-server, h2load and a built gate (`FENCEGATE=PATH`, or target/release/fencegate).
 """
 
 import json
@@ -29,6 +29,8 @@ DRAIN_DELAY = 1.0
 CLOSED = "the write has succeeded, and the gate has closed the connection"
 # A faster request never counts as slow, because the machine may be busy with other work.
 SLOW_SECONDS_MIN = 0.25
+# The store counts as busy while it lets a new connection wait longer than this.
+BUSY_SECONDS_MIN = 0.05
 
 
 def free_port():
@@ -165,6 +167,22 @@ def session_holder(number, port, report):
         if why:
             sock = sock and sock.close()
         time.sleep(0.005)
+
+
+def probe_store(port, report):
+    """Reports the periods in which the store is busy. It does not use the gate.
+
+    Readers can take all idle connections of the gate. A holder then needs a new one, and nginx accepts it after theirs.
+    """
+    while True:
+        start = time.monotonic()
+        with connect(port) as sock:
+            sock.sendall(b"HEAD /large HTTP/1.0\r\n\r\n")
+            sock.recv(65536)
+        end = time.monotonic()
+        if end - start > BUSY_SECONDS_MIN:
+            report.put((start, end))
+        time.sleep(0.01)
 
 
 # ---- the gate and its backends
@@ -480,6 +498,10 @@ def has_allowed_reason(world, start, took, why, raises):
     return False
 
 
+def seconds_within(periods, start, end):
+    return sum(max(0, min(end, ended) - max(start, begun)) for begun, ended in periods)
+
+
 def drain(report, into):
     while not report.empty():
         into.append(report.get())
@@ -498,6 +520,8 @@ def main():
     processes = [
         multiprocessing.Process(target=work, args=(number, port, report), daemon=True) for work, number, port in holders
     ]
+    probes, busy = multiprocessing.Queue(), []
+    processes.append(multiprocessing.Process(target=probe_store, args=(world.store_http, probes), daemon=True))
     try:
         for process in processes:
             process.start()
@@ -517,15 +541,18 @@ def main():
                 # Late effects still belong to this disturbance.
                 time.sleep(1)
                 drain(report, seen)
+                drain(probes, busy)
                 total += len(seen)
                 for kind, start, took, why, raises in seen:
+                    own = took - seconds_within(busy, start, start + took) if kind == "http" else took
                     if why and not has_allowed_reason(world, start, took, why, raises):
                         faults.append((disturb.__name__, kind, round(took, 3), why))
-                    elif not why and took > bound and not any(a <= start + took and start <= b for a, b in world.full):
+                    elif not why and own > bound and not any(a <= start + took and start <= b for a, b in world.full):
                         faults.append((disturb.__name__, kind, round(took, 3), "slow"))
                 worst = max((took for _, _, took, why, _ in seen if not why), default=0)
                 print(f"{disturb.__name__}: {len(seen)} requests, slowest {worst * 1000:.0f} ms, faults so far {len(faults)}", flush=True)
             rounds += 1
+        print(f"the store was busy {len(busy)} times, for {sum(ended - begun for begun, ended in busy):.1f} s in all")
         for fault in faults[:50]:
             print("fault:", json.dumps(fault))
         print(f"{rounds} rounds, {total} requests during disturbances, {len(faults)} faults (slow is more than {bound * 1000:.0f} ms)")
