@@ -2,8 +2,8 @@ package io.fencegate;
 
 import java.time.Duration;
 import java.util.Set;
+import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
-import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.core.env.Environment;
 
 /**
@@ -12,13 +12,17 @@ import org.springframework.core.env.Environment;
  * @param lease null for Redisson's watchdog
  * @param dataSources null for all
  */
-record Settings(
-    @DefaultValue("30s") Duration waitMax,
-    Duration lease,
-    Set<String> dataSources,
-    @DefaultValue Set<String> redisConnectionFactories) {
+record Settings(Duration waitMax, Duration lease, Set<String> dataSources, Set<String> redisConnectionFactories) {
+    private static final Duration WAIT_MAX = Duration.ofSeconds(30);
 
+    /** Binds each property alone, because Spring would take a variable {@code FENCEGATE} for the value of the whole record. */
     static Settings of(Environment environment) {
-        return Binder.get(environment).bindOrCreate("fencegate", Settings.class);
+        Binder binder = Binder.get(environment);
+        Bindable<Set<String>> names = Bindable.setOf(String.class);
+        return new Settings(
+            binder.bind("fencegate.wait-max", Duration.class).orElse(WAIT_MAX),
+            binder.bind("fencegate.lease", Duration.class).orElse(null),
+            binder.bind("fencegate.data-sources", names).orElse(null),
+            binder.bind("fencegate.redis-connection-factories", names).orElse(Set.of()));
     }
 }

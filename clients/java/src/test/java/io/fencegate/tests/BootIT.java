@@ -34,6 +34,7 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.SystemEnvironmentPropertySource;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
@@ -128,6 +129,19 @@ class BootIT {
     }
 
     @Test
+    void variablesMayHaveTheNameOfThePrefix() {
+        try (var context = new AnnotationConfigApplicationContext()) {
+            context.getBeanFactory().registerSingleton("redisson", REDISSON);
+            startWithVariables(context, Map.of("FENCEGATE", "/usr/bin/fencegate", "FENCEGATE_PORT", "tcp://127.0.0.1:1"));
+            assertNotNull(context.getBean(Fences.class));
+        }
+        for (String variable : List.of("FENCEGATE_DATASOURCES", "FENCEGATE_DATA_SOURCES", "FENCEGATE_DATASOURCES_0")) {
+            Map<String, Object> variables = Map.of("FENCEGATE", "on", variable, "typo");
+            assertMisuse("data-sources has typo", () -> startWithVariables(new AnnotationConfigApplicationContext(), variables));
+        }
+    }
+
+    @Test
     void ownLocksComeBeforeRedisson() {
         try (var context = new AnnotationConfigApplicationContext()) {
             context.getBeanFactory().registerSingleton("redisson", REDISSON);
@@ -148,6 +162,11 @@ class BootIT {
             both.getBeanFactory().registerSingleton("redisson", REDISSON);
             assertMisuse("io.fencegate.Locks", () -> start(both, Map.of()));
         }
+    }
+
+    private static void startWithVariables(AnnotationConfigApplicationContext context, Map<String, Object> variables) {
+        context.getEnvironment().getPropertySources().addFirst(new SystemEnvironmentPropertySource("systemEnvironment", variables));
+        start(context, Map.of());
     }
 
     private static void start(AnnotationConfigApplicationContext context, Map<String, Object> properties) {
