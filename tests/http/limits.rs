@@ -121,13 +121,9 @@ fn an_idle_connection_costs_little_and_thousands_keep_nobody_out() {
 
 fn idle_count() -> usize {
     let wanted = if is_long_run() { 100_000 } else { 2_000 };
-    // Each connection is an open file of this process, too. Some files are left for everything else.
-    wanted.min(
-        usize::try_from(*FILES_MAX)
-            .unwrap_or(usize::MAX)
-            .saturating_sub(1_000)
-            .max(100),
-    )
+    // The gate keeps some files for itself, and half of the others for its backends.
+    let for_clients = FILES_MAX.saturating_sub(1_000) / 2;
+    usize::try_from(for_clients.clamp(100, wanted)).unwrap()
 }
 
 /// Connects from one of loopback's addresses, because each address has only about 28,000 ports.
