@@ -22,7 +22,7 @@ spec:
           initContainers:
             # The program is statically linked, so it runs in every image.
             - name: fencegate
-              image: fencegate:0.8.0
+              image: fencegate:0.9.0
               command: [cp, /usr/local/bin/fencegate, /fencegate/]
               volumeMounts: [{ name: fencegate, mountPath: /fencegate }]
               securityContext:
