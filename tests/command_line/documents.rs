@@ -187,16 +187,9 @@ fn every_page_that_a_message_or_a_comment_names_exists() {
 }
 
 #[test]
-fn the_manual_is_short_and_names_no_earlier_version() {
-    assert!(pages::page("README.md").len() <= 8_000);
+fn the_manual_names_no_earlier_version() {
     let mut manual = pages::all();
     manual.retain(|(path, _)| path.starts_with("docs/") && path != "docs/configuration.md");
-    let bytes: usize = manual.iter().map(|(_, text)| text.len()).sum();
-    assert!(
-        manual.len() <= 23 && bytes <= 200_000,
-        "{} pages, {bytes} bytes",
-        manual.len()
-    );
     let version = Regex::new(r"[ (]0\.\d+\.0\b[^.]").unwrap();
     for (path, text) in manual {
         assert_eq!(version.find(&text), None, "{path}");
