@@ -33,6 +33,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         counted(config.listeners.len(), "listener"),
         counted(rules, "rule")
     ))?;
+    if !config.behaviour().is_latest {
+        print(
+            "note: `version: 2` has the same keys, and better defaults for long requests and paused gates",
+        )?;
+    }
     if let Some(old) = &arguments.against {
         // The newer file may be the cure for marks that the older one doesn't find.
         let before = super::load(old).map(|(before, _)| before);

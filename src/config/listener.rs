@@ -18,6 +18,7 @@ use super::tree::Value;
 use super::url::{Target, Url};
 use super::url_options::UrlTls;
 use super::values::{Bind, Count, Name, Positive, show_duration};
+use super::version::Behaviour;
 use crate::base::cold::CollectCold;
 use crate::clients::aws::Role;
 use crate::decide::rules::Fenced;
@@ -66,6 +67,8 @@ pub struct Listener {
     /// The way to the Sentinels, if the backend's URL names some.
     pub(crate) sentinels: Option<SentinelAccess>,
     pub(crate) access: Access,
+    /// What the `version` of its configuration means.
+    pub(crate) behaviour: Behaviour,
     /// The role with which the gate logs in to S3. The server renews its keys.
     pub(crate) role: Option<Arc<Role>>,
     /// The warnings about its whole configuration, for the admin address.
@@ -213,6 +216,7 @@ impl ListenerKeys {
             upstream,
             sentinels: sentinels.filter(|_| url.names_several()),
             access: reader.access.clone(),
+            behaviour: reader.behaviour,
             all_warnings: OnceLock::new(),
             all_binds: OnceLock::new(),
             role: None,

@@ -46,6 +46,7 @@ mod url;
 mod url_error;
 mod url_options;
 mod values;
+mod version;
 mod warnings;
 
 use std::path::Path;
@@ -86,6 +87,7 @@ pub(crate) use self::warnings::{Lint, Linted, nearest, warn_of_shadows, warning_
 pub(crate) use self::paths::file_named;
 pub(crate) use self::store_folder::missed_marks;
 pub(crate) use self::units::means_the_same;
+pub(crate) use self::version::Behaviour;
 
 use self::hint::Protocols;
 use self::process::ProcessKeys;
@@ -122,6 +124,12 @@ impl<S> Config<S> {
     #[must_use]
     pub fn settle_after_max(&self) -> Duration {
         settle_after_max(&self.listeners)
+    }
+
+    /// What its `version` means.
+    pub(crate) fn behaviour(&self) -> Behaviour {
+        let first = self.listeners.first();
+        first.map(|one| one.listener.behaviour).unwrap_or_default()
     }
 
     /// Whether `store.active` is `all`.
@@ -244,12 +252,11 @@ fn read_root<S>(
     let admin = keys.as_ref().map(|keys| keys.admin.bind);
     let entries = keys.as_ref().and_then(|keys| keys.locks.as_deref());
     reader.guards = locks::guards(entries.unwrap_or_default());
+    reader.behaviour = keys.as_ref().map(|keys| keys.version).unwrap_or_default();
     let listeners = listener::read(reader, &map, protocols, admin);
     let (keys, listeners) = (keys?, listeners?);
     unasked::check(reader, &listeners);
     exposure::check(reader, &listeners);
-    // There is only one version, so nothing depends on it.
-    let () = keys.version;
     let shutdown_timeout = keys.shutdown_timeout(reader, settle_after_max(&listeners));
     let fences: Vec<_> = listeners
         .iter()

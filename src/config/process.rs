@@ -10,13 +10,13 @@ use super::kinds::{Choice, List, Optional};
 use super::locks::LockKeys;
 use super::reader::Reader;
 use super::secret;
-use super::shape::Form;
 use super::store::StoreKeys;
 use super::tls::ServerTlsKeys;
 use super::values::{Bind, Count, File, Flag, Span, show_duration};
+use super::version::Version;
 use crate::base::Secret;
 use crate::net::ServerTls;
-use crate::{scalars, section, words};
+use crate::{section, words};
 
 /// The admin address.
 #[derive(Clone, Debug)]
@@ -32,8 +32,9 @@ pub struct Admin {
 section! {
     /// fencegate's configuration.
     pub struct ProcessKeys = "the configuration" {
-        /// The version of the configuration format. It is 1.
-        version: Version => "1",
+        /// The version of the configuration format. Both have the same keys. With 2, an HTTP store may take an hour for
+        /// its answer, and a gate with its marks in etcd is killed if it is paused past its lease.
+        version: Version => "2",
         /// Where fencegate keeps its marks. A mark is the highest token that was seen for a resource.
         store: StoreKeys = "{}",
         /// The address for operators: health, readiness, metrics and the fences.
@@ -103,18 +104,6 @@ words! {
     LogFormat: "text" => LogFormat::Text, "json" => LogFormat::Json;
     LevelFilter: "error" => LevelFilter::ERROR, "warn" => LevelFilter::WARN, "info" => LevelFilter::INFO,
         "debug" => LevelFilter::DEBUG, "trace" => LevelFilter::TRACE;
-}
-
-scalars! {
-    /// The version of the configuration format.
-    Version(()): "the number 1", "versions", Form::OneOf(&["1"]), version;
-}
-
-fn version(text: &str) -> Result<(), String> {
-    match text {
-        "1" => Ok(()),
-        other => Err(format!("version {other:?} is not known; it must be 1")),
-    }
 }
 
 /// The protocols behind TLS at the admin address.

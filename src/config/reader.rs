@@ -16,6 +16,7 @@ use super::problem::At;
 use super::shape::Key;
 use super::tree::{Entry, Node, Value};
 use super::url_options::UrlTls;
+use super::version::Behaviour;
 use crate::base::cold::CollectCold;
 use crate::decide::rules::Guards;
 
@@ -129,6 +130,8 @@ pub struct Reader {
     pub(super) warnings: Warnings,
     /// The entries of `locks`, which are read before the listeners.
     pub(super) guards: Arc<Guards>,
+    /// What `version` means. It is read before the listeners too.
+    pub(crate) behaviour: Behaviour,
     /// Each value with its path.
     pub(super) shown: Vec<(String, Json)>,
     /// For advice about a key of another protocol.

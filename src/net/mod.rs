@@ -30,6 +30,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BufMut;
+use futures_util::FutureExt;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::Interest;
 use tokio::net::{TcpStream, UnixStream};
@@ -263,6 +264,12 @@ impl Stream {
         }
     }
 
+    /// Whether the peer has ended its side, or has reset the connection. What it has sent is not read.
+    pub(crate) fn has_ended(&self) -> bool {
+        let ready = |socket: &TcpStream| socket.ready(Interest::PRIORITY | Interest::ERROR).now_or_never();
+        self.tcp_socket().and_then(ready).is_some()
+    }
+
     /// Waits until the connection is broken, for example by the peer's reset. An end of the peer's side does
     /// not count, and what the peer has sent is not read.
     pub async fn broken(&self) {
@@ -381,12 +388,19 @@ impl Stream {
     /// Has the kernel find out whether the peer is still there: one that is gone without a word is known to
     /// be after two minutes.
     pub fn keep_alive(&self) {
-        let often = TcpKeepalive::new()
-            .with_time(Duration::from_secs(60))
-            .with_interval(Duration::from_secs(15))
-            .with_retries(4);
+        self.probe_when_idle(Duration::from_secs(60), Duration::from_secs(15));
+    }
+
+    /// The same within `limit`, or within five seconds if that is longer.
+    pub(crate) fn keep_alive_within(&self, limit: Duration) {
+        let pause = (limit / 6).max(Duration::from_secs(1));
+        self.probe_when_idle(pause, pause);
+    }
+
+    fn probe_when_idle(&self, first: Duration, pause: Duration) {
+        let often = TcpKeepalive::new().with_time(first).with_interval(pause);
         if let Some(socket) = self.tcp_socket() {
-            let _best_effort = SockRef::from(socket).set_tcp_keepalive(&often);
+            let _best_effort = SockRef::from(socket).set_tcp_keepalive(&often.with_retries(4));
         }
     }
 

@@ -69,6 +69,12 @@ pub(crate) trait ClientSide: Send {
     /// Ready once the client has left, as far as that can be seen without a read or a write.
     fn poll_gone(&mut self, cx: &mut Context<'_>) -> Poll<()>;
 
+    /// Whether the client has ended its side of the connection, where [`ClientSide::poll_gone`] doesn't see that.
+    #[doc(hidden)]
+    fn has_ended(&self) -> bool {
+        false
+    }
+
     /// Waits until the client has left.
     fn left(&mut self) -> impl Future<Output = ()> + Send;
 

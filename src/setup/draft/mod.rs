@@ -283,7 +283,7 @@ impl Draft {
     pub fn configuration(&self) -> String {
         let store = yaml! { kind: "file", path: format!("{}.marks", self.stem) };
         let whole = yaml! {
-            version: "1",
+            version: "2",
             store: store.commented("the highest tokens: never delete or restore it"),
             admin: self.admin.clone(),
             locks: self.locks(),

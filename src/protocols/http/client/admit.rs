@@ -1,5 +1,7 @@
 //! Compares the tokens of a request, and lets it wait while older writes settle.
 
+use std::time::Duration;
+
 use std::sync::Arc;
 
 use super::{Client, Plan, Workspace};
@@ -72,6 +74,16 @@ impl<'a, S: ClientSide> Client<'a, S> {
         let keeper = self.gate.current_keeper.get();
         let connected =
             admission::connect(&self.core.pool, flight, raised, &self.space.scratch, &keeper).await;
-        Ok(connected?)
+        let conn = connected?;
+        let listener = &self.gate.listener;
+        if listener.behaviour.awaits_long_requests {
+            // A host that dies after it has got a request owes no acknowledgement, so only probes find that out.
+            conn.stream()
+                .keep_alive_within(listener.upstream.settle_after.min(DEAD_HOST_MAX));
+        }
+        Ok(conn)
     }
 }
+
+/// The longest wait for the answer of a host that has died.
+const DEAD_HOST_MAX: Duration = Duration::from_secs(60);

@@ -122,6 +122,8 @@ pub(crate) struct Exchange<'a, 'k, S> {
     request_moved_at: Instant,
     /// When the backend or the client's socket last moved a part of the answer.
     answer_moved_at: Instant,
+    /// When the gate last saw that the client of a read was still there.
+    client_seen_at: Instant,
     /// These two extend the timeouts while the backend reads the request, or the client the answer.
     backend_reader: SlowReader,
     client_reader: SlowReader,
@@ -215,6 +217,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             taken: 0,
             request_moved_at: now,
             answer_moved_at: now,
+            client_seen_at: now,
             backend_reader: SlowReader::default(),
             client_reader: SlowReader::default(),
             cut_reason: None,

@@ -21,6 +21,9 @@ const RAISE_WINDOW_BYTES: usize = 64 * 1024;
 const RAISE_WINDOW: Duration = Duration::from_millis(200);
 /// Even a fast client can't delay a newer holder for longer.
 const RAISE_WAIT_MAX: Duration = Duration::from_secs(5);
+/// While the backend is silent, the gate checks so often whether the client of a read has left. A client that has only
+/// ended its side looks the same, so it gets its answer unless the backend pauses for this long.
+const READER_CHECK: Duration = Duration::from_secs(3);
 
 /// What ended a wait.
 enum Woken {
@@ -47,6 +50,8 @@ enum Limit {
     Continue,
     /// The client must have read enough for the newer holder that waits.
     Window,
+    /// The client of a read must still be there.
+    Presence,
 }
 
 impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
@@ -154,6 +159,9 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             if let (Some(raise), Progress::Body { .. }) = (self.raise_wait, &self.answer) {
                 next = next.min((raise.window_began + RAISE_WINDOW, Limit::Window));
             }
+        } else if !self.about.facts.write && self.gate.listener.behaviour.awaits_long_requests {
+            let since = self.answer_moved_at.max(self.client_seen_at);
+            next = next.min((since + READER_CHECK, Limit::Presence));
         }
         next
     }
@@ -203,6 +211,11 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             Limit::Continue => {
                 self.owes_continue = false;
                 self.side.proceed();
+                Ok(())
+            }
+            Limit::Presence if self.side.has_ended() => Err(Failure::Reset),
+            Limit::Presence => {
+                self.client_seen_at = Instant::now();
                 Ok(())
             }
             Limit::Window if self.begin_next_window() => Ok(()),

@@ -174,6 +174,10 @@ impl ClientSide for Http1Side {
         Poll::Pending
     }
 
+    fn has_ended(&self) -> bool {
+        self.stream.has_ended()
+    }
+
     fn left(&mut self) -> impl Future<Output = ()> + Send {
         self.stream.left()
     }

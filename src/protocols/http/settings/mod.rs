@@ -2,6 +2,7 @@
 
 mod rule;
 mod s3;
+mod times;
 mod warnings;
 mod words;
 
@@ -17,7 +18,7 @@ use super::site::Site;
 use crate::base::cold::CollectCold;
 use crate::config::{
     Choice, Configured, Count, Credentials, Drain, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys,
-    Optional, Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules_with, settle_after,
+    Optional, Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules_with,
 };
 use crate::decide::rules::{Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
 use crate::{section, words};
@@ -130,11 +131,11 @@ section! {
         /// The backend's address: http://HOST:PORT, https://HOST:PORT or unix:/PATH.
         url: HttpUrl => "http://127.0.0.1:9000",
         /// How long the backend may take for the head of its answer after it has got the whole request, and
-        /// how long it may pause afterwards.
+        /// how long it may pause afterwards. With version: 2, the default is 1h.
         response_timeout: Positive = "60s",
         /// How long a write may still take effect after its answer was lost. This must be at least the
         /// longest time that the backend works on one request. If it is too short, an older write can take
-        /// effect after a newer one. If left out, response_timeout.
+        /// effect after a newer one. If left out, response_timeout. If both are left out, 60s.
         settle_after: Optional<Positive> => "60s",
         /// last_byte is for a backend that drops a write if its body doesn't come whole. first_byte is for a
         /// backend that writes while the body comes. fencegate never cuts such a write once it has begun.
@@ -218,13 +219,8 @@ const ALPN: &[&[u8]] = &[b"h2", b"http/1.1"];
 /// Checks the keys of a listener. `None` means that a problem was reported.
 pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Settings>> {
     s3::imply(reader, &mut keys);
+    let settle_after = times::imply(reader, &mut keys.upstream);
     let backend = &keys.upstream;
-    let settle_after = settle_after(
-        reader,
-        &backend.places,
-        backend.settle_after,
-        backend.response_timeout,
-    );
     let mut listener = keys
         .listener
         .listener(reader, ALPN, &backend.shared, &backend.url, settle_after)?;
