@@ -5,6 +5,7 @@ mod crew;
 mod fence;
 mod forgetting;
 mod ownership;
+mod paused;
 /// The source itself, because the model needs what is not public.
 #[path = "../../src/decide/crew/mod.rs"]
 #[allow(

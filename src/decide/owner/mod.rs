@@ -11,11 +11,13 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
+mod kill_time;
 mod outcome;
 mod overlap;
 
 use std::time::Duration;
 
+pub(crate) use self::kill_time::{GRACE, KillTime};
 pub use self::outcome::{Attempt, Revision, StoredMark, Verdict, judge};
 pub use self::overlap::Overlap;
 // The name that the first release had for it.
