@@ -1,5 +1,7 @@
 //! `fencegate serve`: runs the gate until it is told to stop.
 
+mod process_one;
+
 use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
@@ -13,7 +15,7 @@ use crate::gate::Config;
 use crate::observe::log::{self, Options, Style};
 use crate::observe::record;
 use crate::protocols;
-use crate::server::{self, Source};
+use crate::server::{self, OnPause, Source};
 
 /// Runs the gate that the configuration at `path` describes.
 pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
@@ -21,6 +23,12 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
     // `server::run` refuses this too, but it is a mistake in the configuration, and has that exit code.
     if let Some(why) = server::missed_marks(&config.store, path) {
         return Err(Failed::wrong(why));
+    }
+    let on_pause = OnPause::of(&config);
+    // Before the log starts its thread.
+    if on_pause == OnPause::Die {
+        process_one::leave()
+            .map_err(|error| Failed::now(format!("the gate's process can't be started: {error}")))?;
     }
     let file = config.log.file.clone();
     let options = Options {
@@ -46,7 +54,7 @@ pub(super) fn run(path: &Path) -> Result<ExitCode, Failed> {
         path: path.to_owned(),
         load: protocols::load,
     };
-    let ended = server::run(config, source, log.lines());
+    let ended = server::run_with(on_pause, config, source, log.lines());
     if let Err(failure) = &ended {
         tracing::error!("{failure}");
         if file.is_some() {

@@ -1,6 +1,7 @@
 //! The cores: a thread with its own runtime for each core of the machine. A connection stays on its core
 //! until it ends.
 
+use std::any::Any;
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
@@ -46,6 +47,8 @@ pub enum Message {
     Disown,
     /// Answer, to show that this core still works.
     Ping(oneshot::Sender<()>),
+    /// Drop this value, to show that this core is between two turns of its tasks.
+    Release(Arc<dyn Any + Send + Sync>),
     /// End all connections now, and the core with them.
     Abort,
 }
@@ -215,6 +218,7 @@ async fn run(mut messages: mpsc::UnboundedReceiver<Message>, connections: &Atomi
                 Some(Message::Ping(answer)) => {
                     let _nobody_waits = answer.send(());
                 }
+                Some(Message::Release(value)) => drop(value),
                 Some(Message::Abort) | None => break,
             },
             Some(ended) = tasks.join_next_with_id() => {

@@ -17,6 +17,7 @@ mod certificates;
 mod core;
 mod declaration;
 mod files;
+mod kill_timer;
 mod listeners;
 mod names;
 mod naming;
@@ -48,6 +49,7 @@ use self::signals::Signals;
 pub use self::store::settings;
 use self::systemd::Systemd;
 use crate::config::{self, Store};
+use crate::decide::owner::GRACE;
 use crate::gate::{Config, Loaded};
 use crate::marks::keeper::Keeper;
 use crate::marks::ledger::{SettleAfter, StoreError, etcd, file};
@@ -62,6 +64,33 @@ pub struct Source {
     pub path: PathBuf,
     /// What reads and checks it.
     pub load: fn(&Path) -> Loaded,
+}
+
+/// What becomes of a process that is paused past its lease in etcd.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum OnPause {
+    /// It goes on, and still sends what it was just about to send.
+    GoOn,
+    /// The kernel kills it. That doesn't work for process 1.
+    Die,
+}
+
+impl OnPause {
+    /// What the configuration asks of `fencegate serve`.
+    pub(crate) fn of(config: &Config) -> OnPause {
+        match config.behaviour().dies_when_paused && matches!(config.store, Store::Etcd(_)) {
+            true => OnPause::Die,
+            false => OnPause::GoOn,
+        }
+    }
+
+    /// How long after the end of its ownership a write of this process may still take effect.
+    fn settle_after(self, config: &Config) -> Duration {
+        match self {
+            OnPause::GoOn => config.settle_after_max(),
+            OnPause::Die => config.settle_after_max().saturating_add(GRACE),
+        }
+    }
 }
 
 /// Why a gate could not start, or did not end cleanly.
@@ -109,14 +138,20 @@ pub enum Failure {
 }
 
 /// Runs the gates of `config` until the process is told to stop. A reload reads `source` again.
+/// Unlike `fencegate serve`, it never has the process killed, so a paused gate can send late in any `version`.
 ///
 /// # Errors
 /// [`Failure`]: it could not start, or its stop was unclean.
 pub fn run(config: Config, source: Source, log: Lines) -> Result<(), Failure> {
+    run_with(OnPause::GoOn, config, source, log)
+}
+
+/// The same for a program that may be killed.
+pub(crate) fn run_with(on_pause: OnPause, config: Config, source: Source, log: Lines) -> Result<(), Failure> {
     if let Some(why) = missed_marks(&config.store, &source.path) {
         return Err(Failure::OtherKinds(why));
     }
-    task::runtime()?.block_on(serve(config, source, log))
+    task::runtime()?.block_on(serve(on_pause, config, source, log))
 }
 
 /// Why a gate with the configuration `file` must not begin a new store.
@@ -128,19 +163,18 @@ pub(crate) fn missed_marks(store: &Store, file: &Path) -> Option<String> {
     Some(format!("{}: store.path: {why}", file.display()))
 }
 
-async fn serve(config: Config, source: Source, log: Lines) -> Result<(), Failure> {
+async fn serve(on_pause: OnPause, config: Config, source: Source, log: Lines) -> Result<(), Failure> {
     let signals = Signals::new(log.clone())?;
     let systemd = Systemd::from_environment();
     systemd.starting().await;
     let metrics = Arc::new(Metrics::new());
-    let settle_after = SettleAfter::new(config.settle_after_max());
-    let opened = store::open(&config, &settle_after, &metrics)?;
+    let opened = store::open(&config, on_pause, &metrics)?;
     let mut closer = opened.closer();
     let outcome = match Running::start(
         config,
         source,
         opened,
-        settle_after,
+        on_pause,
         Arc::clone(&metrics),
         log,
         systemd,

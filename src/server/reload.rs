@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::succession::{replaced_by, with_successors};
 use crate::base::cold::CollectCold;
-use crate::config::means_the_same;
+use crate::config::{Store, means_the_same};
 use crate::decide::rules::{FenceIndex, Fenced, Kinds, Misfits, Mode};
 use crate::gate::Config;
 use crate::marks::keeper::Keeper;
@@ -34,11 +34,11 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
 }
 
 /// Refuses changes of keys that can't change while the process runs.
-pub fn check_fixed(changed: &[String]) -> Result<(), NotReloaded> {
+pub fn check_fixed(changed: &[String], store: &Store) -> Result<(), NotReloaded> {
     let fixed: Vec<&str> = changed
         .iter()
         .map(String::as_str)
-        .filter(|key| is_fixed(key))
+        .filter(|key| is_fixed(key, store))
         .collect_cold();
     match fixed.is_empty() {
         true => Ok(()),
@@ -53,7 +53,7 @@ pub fn check_fixed(changed: &[String]) -> Result<(), NotReloaded> {
 pub(crate) fn keys_for_restart(running: &Value, after: &Config) -> Vec<String> {
     let differs = |(key, value): &&(String, Value)| {
         let before = running.pointer(&format!("/{}", key.replace(['.', '['], "/").replace(']', "")));
-        is_fixed(key) && !means_the_same(key, before, Some(value))
+        is_fixed(key, &after.store) && !means_the_same(key, before, Some(value))
     };
     after
         .shown
@@ -63,8 +63,10 @@ pub(crate) fn keys_for_restart(running: &Value, after: &Config) -> Vec<String> {
         .collect_cold()
 }
 
-fn is_fixed(key: &str) -> bool {
-    FIXED.iter().any(|fixed| key.starts_with(fixed))
+fn is_fixed(key: &str, store: &Store) -> bool {
+    // The start decides whether a pause kills the process.
+    let decides_on_pause = key == "version" && matches!(store, Store::Etcd(_));
+    decides_on_pause || FIXED.iter().any(|fixed| key.starts_with(fixed))
 }
 
 /// Says in lines for people what a reload from `before` to `after` would do.
@@ -74,7 +76,7 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         return vec!["nothing differs".to_owned()];
     }
     let mut lines = vec![format!("changed: {}", changed.join(", "))];
-    let refused = check_fixed(&changed)
+    let refused = check_fixed(&changed, &after.store)
         .err()
         .into_iter()
         .chain(check_kinds(before, &Kinds::of(after.fences())).err());
@@ -294,7 +296,7 @@ mod tests {
 
     #[test]
     fn the_store_and_the_admin_address_are_for_a_restart() {
-        let check = |key: &str| check_fixed(&[key.to_owned()]);
+        let check = |key: &str| check_fixed(&[key.to_owned()], &super::Store::Memory);
         assert!(check("listeners[0].bind").is_ok() && check("log.level").is_ok());
         for key in ["store.path", "admin.bind", "log.file"] {
             assert!(check(key).unwrap_err().0.starts_with(key), "{key}");

@@ -25,7 +25,7 @@ use super::signals::{Intent, Signals};
 use super::store::{Closer, Opened, without_memos};
 use super::systemd::Systemd;
 use super::tenure::Tenures;
-use super::{Failure, Source, end_hold, probe};
+use super::{Failure, OnPause, Source, end_hold, probe};
 use crate::base::cold::CollectCold;
 use crate::decide::rules::Forgetting;
 use crate::gate::upstream::limit_connections;
@@ -54,6 +54,7 @@ pub struct Running {
     config: Arc<Config>,
     source: Source,
     settle_after: SettleAfter,
+    on_pause: OnPause,
     effective: Arc<ArcSwap<Effective>>,
     gates: Arc<ArcSwap<Gates>>,
     reloads: mpsc::Receiver<Reload>,
@@ -75,7 +76,7 @@ impl Running {
         config: Config,
         source: Source,
         opened: Opened,
-        settle_after: SettleAfter,
+        on_pause: OnPause,
         metrics: Arc<Metrics>,
         log: Lines,
         systemd: Systemd,
@@ -86,6 +87,7 @@ impl Running {
         });
         let agent = opened.agent();
         let current_keeper = opened.current_keeper;
+        let settle_after = opened.settle_after;
         let cores = Cores::start()?;
         let shares = Shares::of(files_max, files::open_now());
         tracing::debug!(
@@ -139,6 +141,7 @@ impl Running {
                 metrics: Arc::clone(&metrics),
                 effective: Arc::clone(&effective),
                 settle_after: settle_after.clone(),
+                on_pause,
                 naming: Arc::clone(&naming),
                 hold: JoinSet::new(),
             };
@@ -190,6 +193,7 @@ impl Running {
             config,
             source,
             settle_after,
+            on_pause,
             effective,
             gates,
             reloads,
@@ -275,7 +279,7 @@ impl Running {
         forget_old_names: bool,
     ) -> Result<Reloaded, NotReloaded> {
         let changed = reload::changed(&self.config.shown, &config.shown);
-        reload::check_fixed(&changed)?;
+        reload::check_fixed(&changed, &config.store)?;
         let effective = Effective::of(&config);
         reload::check_kinds(&self.config, &effective.kinds)?;
         // Before the lock is taken, because a source can be slow.
@@ -287,7 +291,7 @@ impl Running {
         reload::grow_settle_after(
             &self.current_keeper.get(),
             &self.settle_after,
-            config.settle_after_max(),
+            self.on_pause.settle_after(&config),
         )?;
         let watcher = (config.locks != self.config.locks)
             .then(|| Watcher::new(&config.locks, &self.current_keeper, &self.metrics));

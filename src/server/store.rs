@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use super::Failure;
+use super::{Failure, OnPause};
 use crate::config::{EtcdStore, Store};
 use crate::decide::owner::take_over;
 use crate::decide::rules::{Kinds, Misfits};
@@ -26,6 +26,8 @@ pub struct Opened {
     pub current_keeper: Arc<CurrentKeeper>,
     /// With a shared store: the agent that watches the ownership, and its events.
     pub shared: Option<(Arc<Agent>, UnboundedReceiver<Event>)>,
+    /// How long the next run has to wait after a crash of this one.
+    pub settle_after: SettleAfter,
 }
 
 /// Closes the store once: at the end of the process, or earlier to hand a shared store over.
@@ -103,7 +105,8 @@ pub fn hold_of(found: Found, settle_after: Duration) -> Duration {
 /// # Errors
 /// The store is damaged, another process uses it, or its marks can't be compared with the tokens of the
 /// rules. It is no error if etcd can't be reached.
-pub fn open(config: &Config, longest: &SettleAfter, metrics: &Arc<Metrics>) -> Result<Opened, Failure> {
+pub fn open(config: &Config, on_pause: OnPause, metrics: &Arc<Metrics>) -> Result<Opened, Failure> {
+    let longest = SettleAfter::new(on_pause.settle_after(config));
     let settle_after = longest.get();
     let (marks, ledger, found) = match &config.store {
         Store::Etcd(store) => return share(store, config.are_all_active(), longest, metrics),
@@ -140,6 +143,7 @@ pub fn open(config: &Config, longest: &SettleAfter, metrics: &Arc<Metrics>) -> R
     Ok(Opened {
         current_keeper: CurrentKeeper::with_memos(keeper, Arc::new(memos)),
         shared: None,
+        settle_after: longest,
     })
 }
 
@@ -182,7 +186,7 @@ fn open_file(
 fn share(
     store: &EtcdStore,
     are_all_active: bool,
-    settle_after: &SettleAfter,
+    settle_after: SettleAfter,
     metrics: &Arc<Metrics>,
 ) -> Result<Opened, Failure> {
     let of_commits = Arc::clone(metrics);
@@ -201,6 +205,7 @@ fn share(
     Ok(Opened {
         current_keeper: CurrentKeeper::with_memos(Keeper::vacant(Arc::clone(metrics)), agent.memos()),
         shared: Some((Arc::new(agent), events)),
+        settle_after,
     })
 }
 

@@ -12,10 +12,11 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
 use super::core::{Cores, Message};
+use super::kill_timer::KillTimer;
 use super::naming::{Naming, aside, etcd_retry};
 use super::proof::Proof;
 use super::store::{hold_of, without_memos};
-use super::{Failure, end_hold};
+use super::{Failure, OnPause, end_hold};
 use crate::decide::rules::Misfits;
 use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
 use crate::marks::ledger::etcd::{EtcdLedger, Event, OpenError};
@@ -34,6 +35,7 @@ pub struct Tenures {
     pub effective: Arc<ArcSwap<Effective>>,
     /// What a crash has to be waited out for.
     pub settle_after: SettleAfter,
+    pub on_pause: OnPause,
     pub naming: Arc<Mutex<Naming>>,
     /// Waits for the end of the wait after a crash. Replacing the set aborts the task.
     pub hold: JoinSet<()>,
@@ -112,10 +114,11 @@ impl Tenures {
             misfits.look(&effective.kinds, name, mark.format);
             marks.load(name, mark.token);
         }
-        if let Some(complaint) = misfits.complaint() {
+        let fitting = misfits.complaint().map(Failure::OtherKinds).map_or(Ok(()), Err);
+        if let Err(failure) = fitting.and_then(|()| self.start_kill_timer(&ledger)) {
             // This tenure has sent nothing, so the store keeps the note of the owner before.
             ledger.close(found.clean)?;
-            return Err(Failure::OtherKinds(complaint));
+            return Err(failure);
         }
         let hold = ledger.overlap() + hold_of(found, self.settle_after.get());
         let keeper = Keeper::since(answered_at, marks, ledger, Arc::clone(&self.metrics), hold);
@@ -131,6 +134,16 @@ impl Tenures {
         let ending = end_hold(Arc::clone(&keeper), self.settle_after.clone());
         self.hold.spawn(ending.boxed());
         self.proof.replace_keeper(keeper)
+    }
+
+    fn start_kill_timer(&self, ledger: &EtcdLedger) -> Result<(), Failure> {
+        if self.on_pause == OnPause::Die {
+            ledger.set_watchdog(Box::new(KillTimer::new(self.cores.clone())?));
+            tracing::info!(
+                "if this process is paused past store.owner_ttl, the kernel kills it; let a service manager restart it"
+            );
+        }
+        Ok(())
     }
 
     fn end(&mut self, why: &str) {

@@ -51,6 +51,7 @@ use self::probe::Probe;
 pub use self::settings::{Login, Settings, Tls};
 use self::space::{Space, Spaces};
 use self::tenure::Tenure;
+pub(crate) use self::tenure::Watchdog;
 pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
 use super::{
@@ -371,6 +372,11 @@ impl EtcdLedger {
     #[must_use]
     pub fn overlap(&self) -> Duration {
         self.tenure.overlap_length
+    }
+
+    /// Call it once, before the first request of this tenure.
+    pub(crate) fn set_watchdog(&self, watchdog: Box<dyn Watchdog>) {
+        self.tenure.set_watchdog(watchdog);
     }
 
     fn ask<T: 'static>(

@@ -10,8 +10,8 @@
 
 use std::cell::Cell;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -47,12 +47,22 @@ pub(super) struct Tenure {
     connections_end: AtomicU64,
     /// Why the tenure is over, if it is.
     over: Mutex<Option<String>>,
+    /// Hears of each change of `valid_until`, under the lock of `over`.
+    watchdog: OnceLock<Box<dyn Watchdog>>,
     /// Whether the validity ended so long ago that this instance counts as a standby. Only the agent's thread
     /// uses it.
     pub(super) is_long_lapsed: AtomicBool,
     /// Whether the keys of sessions outlast a clean stop.
     pub(super) keeps_sessions: Arc<AtomicBool>,
     pub(super) gathering: Gathering,
+}
+
+/// Ends the process if one of its threads could still send after the validity (S16).
+pub(crate) trait Watchdog: std::fmt::Debug + Send + Sync {
+    /// Fenced bytes are about to be allowed until this moment.
+    fn allow(&self, until: Moment);
+    /// Fenced bytes are no longer allowed. The other gates have not been told yet.
+    fn stop(&self);
 }
 
 /// A lease as etcd has granted it.
@@ -82,6 +92,7 @@ impl Tenure {
             valid_until: AtomicU64::new(until.0),
             connections_end: AtomicU64::new(0),
             over: Mutex::new(None),
+            watchdog: OnceLock::new(),
             is_long_lapsed: AtomicBool::new(false),
             keeps_sessions: Arc::default(),
             gathering: Gathering::default(),
@@ -127,7 +138,16 @@ impl Tenure {
     pub(super) fn end(&self, reason: &str) {
         let mut over = self.over.lock();
         over.get_or_insert_with(|| reason.to_owned());
-        self.valid_until.store(0, Ordering::Release);
+        self.withdraw();
+    }
+
+    /// Call it once, before the first request of this tenure.
+    pub(super) fn set_watchdog(&self, watchdog: Box<dyn Watchdog>) {
+        let _no_change = self.over.lock();
+        let watchdog = self.watchdog.get_or_init(|| watchdog);
+        if let until @ 1.. = self.valid_until.load(Ordering::Acquire) {
+            watchdog.allow(Moment(until));
+        }
     }
 
     /// Gives the reason why `renewing` has ended, unless a stop has ended the tenure first. That stop deletes the key
@@ -144,7 +164,23 @@ impl Tenure {
         // The lock is held during the store, so that no validity is published after the end.
         let over = self.over.lock();
         if over.is_none() {
+            if let Some(watchdog) = self.watchdog.get() {
+                watchdog.allow(until);
+            }
             self.valid_until.store(until.0, Ordering::Release);
+        }
+    }
+
+    fn lapse(&self) {
+        let _no_change = self.over.lock();
+        self.withdraw();
+    }
+
+    /// The caller has the lock of `over`.
+    fn withdraw(&self) {
+        self.valid_until.store(0, Ordering::Release);
+        if let Some(watchdog) = self.watchdog.get() {
+            watchdog.stop();
         }
     }
 }
@@ -159,7 +195,7 @@ pub(super) struct Watch<'t> {
 impl Watch<'_> {
     fn look(&mut self) {
         if let Some(turn) = self.validity.look(boot_now()) {
-            self.tenure.publish(Moment(0));
+            self.tenure.lapse();
             (self.tell)(turn);
         }
     }

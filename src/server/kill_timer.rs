@@ -1,0 +1,115 @@
+//! A timer of the kernel that kills this process if it is paused past its lease (S16). [`KillTime`] says when.
+//!
+//! Only the cores send fenced bytes, and no task awaits anything between its check of the ownership and its send. So a
+//! core confirms a stop by taking its next message. A request does nothing for this.
+
+use std::io;
+use std::ptr::null_mut;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::core::{Cores, Message};
+use crate::base::Moment;
+use crate::base::clock::boot_now;
+use crate::decide::owner::KillTime;
+use crate::marks::ledger::etcd::Watchdog;
+
+/// The timer of one tenure.
+#[derive(Debug)]
+pub(super) struct KillTimer {
+    timer: Arc<KernelTimer>,
+    cores: Cores,
+}
+
+/// All cores share one for each stop. The stop is confirmed when the last core has dropped it.
+#[derive(Debug)]
+struct Confirmation(Arc<KernelTimer>);
+
+/// A POSIX timer that sends SIGKILL, on the clock of [`boot_now`].
+#[derive(Debug)]
+struct KernelTimer {
+    id: libc::timer_t,
+    time: Mutex<KillTime>,
+}
+
+impl KillTimer {
+    /// A timer that is not armed.
+    pub(super) fn new(cores: Cores) -> io::Result<KillTimer> {
+        let timer = Arc::new(KernelTimer::new()?);
+        Ok(KillTimer { timer, cores })
+    }
+}
+
+impl Watchdog for KillTimer {
+    fn allow(&self, until: Moment) {
+        self.timer.change(|time| time.allow(until));
+    }
+
+    fn stop(&self) {
+        self.timer.change(|time| time.stop(boot_now()));
+        let confirmation = Arc::new(Confirmation(Arc::clone(&self.timer)));
+        self.cores.tell(|| Message::Release(confirmation.clone()));
+    }
+}
+
+impl Drop for Confirmation {
+    fn drop(&mut self) {
+        self.0.change(KillTime::confirm);
+    }
+}
+
+impl KernelTimer {
+    fn new() -> io::Result<KernelTimer> {
+        // SAFETY: all members are numbers or pointers, for which zero is valid.
+        let mut event: libc::sigevent = unsafe { std::mem::zeroed() };
+        event.sigev_notify = libc::SIGEV_SIGNAL;
+        event.sigev_signo = libc::SIGKILL;
+        let mut id = null_mut();
+        // SAFETY: both pointers are valid during the call.
+        if unsafe { libc::timer_create(libc::CLOCK_BOOTTIME, &raw mut event, &raw mut id) } != 0 {
+            return Err(io::Error::other(format!(
+                "timer_create: {}; allow that call, and raise `ulimit -i`, or use `version: 1`",
+                io::Error::last_os_error()
+            )));
+        }
+        let time = Mutex::default();
+        Ok(KernelTimer { id, time })
+    }
+
+    fn change(&self, change: impl FnOnce(&mut KillTime)) {
+        // The lock is held during the call, so that the kernel gets the changes in their order.
+        let mut time = self.time.lock();
+        change(&mut time);
+        let setting = libc::itimerspec {
+            it_interval: timespec(Moment(0)),
+            // Zero disarms the timer.
+            it_value: timespec(time.at().unwrap_or(Moment(0))),
+        };
+        // SAFETY: the timer exists, and the pointer is valid during the call.
+        let result =
+            unsafe { libc::timer_settime(self.id, libc::TIMER_ABSTIME, &raw const setting, null_mut()) };
+        assert_eq!(result, 0, "a timer that exists takes any valid time");
+    }
+}
+
+impl Drop for KernelTimer {
+    fn drop(&mut self) {
+        // SAFETY: the timer exists, and is not used again.
+        unsafe { libc::timer_delete(self.id) };
+    }
+}
+
+// SAFETY: the id has the type of a pointer, but only names a timer of the whole process.
+unsafe impl Send for KernelTimer {}
+// SAFETY: as above.
+unsafe impl Sync for KernelTimer {}
+
+fn timespec(moment: Moment) -> libc::timespec {
+    let since_boot = Duration::from_nanos(moment.0);
+    libc::timespec {
+        tv_sec: since_boot.as_secs() as _,
+        tv_nsec: since_boot.subsec_nanos() as _,
+    }
+}
