@@ -73,16 +73,7 @@ fn warning_about_folder(written: &Path, config: &Path) -> Option<String> {
 
 /// Why a gate with this configuration file must not begin a new store in `folder`.
 pub(crate) fn missed_marks(folder: &Path, config: &Path) -> Option<String> {
-    // The files of `init` may have been moved together.
-    let moved = || {
-        marks_beside(
-            folder.file_name().filter(|_| is_from_init(folder))?.as_ref(),
-            config,
-        )
-    };
-    let beside = marks_beside(folder, config)
-        .or_else(moved)
-        .filter(|_| !may_hold_marks(folder))?;
+    let beside = marks_beside(folder, config).filter(|_| !may_hold_marks(folder))?;
     Some(format!(
         "the path means {}, which has no marks. But there are marks beside the configuration, and \
          without them old tokens would be accepted. So a gate doesn't start with it; if they are this gate's, write `path: {beside:?}`, \
@@ -115,9 +106,16 @@ fn is_from_init(folder: &Path) -> bool {
 fn marks_beside(written: &Path, config: &Path) -> Option<PathBuf> {
     let own = fs::canonicalize(written).ok();
     let files = [absolute(config), fs::canonicalize(config).ok()?];
-    let mut folders = files
-        .iter()
-        .filter_map(|file| fs::canonicalize(file.parent()?.join(written)).ok());
+    // The files of `init` may have been moved together.
+    let moved = written
+        .file_name()
+        .filter(|_| is_from_init(written))
+        .map(Path::new);
+    let paths = [written].into_iter().chain(moved);
+    let mut folders = paths.flat_map(|path| {
+        let files = files.iter();
+        files.filter_map(move |file| fs::canonicalize(file.parent()?.join(path)).ok())
+    });
     folders.find(|folder| Some(folder) != own.as_ref() && may_hold_marks(folder))
 }
 
