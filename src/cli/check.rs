@@ -26,6 +26,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         warning.message.insert_str(0, "warning: ");
         eprintln!("{warning}");
     }
+    // Only a warning, because the file may be for another machine.
+    if let Err(why) = server::check_folder(&config) {
+        eprintln!(
+            "{}: warning: a gate doesn't start on this machine: {why}",
+            path.display()
+        );
+    }
     let rules = config.listeners.iter().map(|listener| listener.rules).sum();
     print(&format!(
         "{}: ok ({}, {})",

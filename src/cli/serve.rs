@@ -77,7 +77,7 @@ fn warn_of_the_folder(config: &Config, warnings: &[Problem]) {
         .iter()
         .filter(|warning| super::is_about_the_folder(warning));
     let mut lines: Vec<String> = of_folder.map(Problem::to_string).collect_cold();
-    if matches!(path.join("marks").try_exists(), Ok(false)) {
+    if config.marks_id().is_none() && matches!(path.join("marks").try_exists(), Ok(false)) {
         let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
         lines.push(format!("{}: {}", folder.display(), record::NEW_STORE));
     }

@@ -4,6 +4,7 @@
 
 mod etcd;
 mod export;
+pub(super) mod id;
 mod location;
 mod plan;
 mod show;
@@ -17,7 +18,9 @@ use self::plan::Plan;
 use super::failed::{Failed, print};
 use super::text::{counted, plain};
 use crate::base::clock::wall_ms;
-use crate::marks::ledger::{Found, MemoEntries, Whole};
+use crate::gate::Config;
+use crate::marks::ledger::{Found, MarksId, Memo, MemoEntries, Whole};
+use crate::server;
 
 /// The arguments of `fencegate store`.
 #[derive(clap::Args)]
@@ -59,7 +62,7 @@ enum Verb {
         /// A new file, or `-` for standard output.
         #[arg(value_name = "FILE", default_value = "-")]
         to: PathBuf,
-        /// Leave out the old names of a rename and the newest primaries, so that 0.6.0 and older can read the file.
+        /// Leave out the id, the old names of a rename and the newest primaries, so that older versions can read the file.
         #[arg(long)]
         without_memos: bool,
     },
@@ -73,6 +76,17 @@ enum Verb {
         /// Only show what would change.
         #[arg(long)]
         dry_run: bool,
+    },
+    /// Give existing marks the id of store.id, or else a new one. Gates may run meanwhile.
+    Identify {
+        #[command(flatten)]
+        configured: Configured,
+    },
+    /// Begin with empty marks that have an id, as after a loss. Stop all holders first. After the next start, new holders
+    /// wait as after a crash.
+    Create {
+        #[command(flatten)]
+        configured: Configured,
     },
     /// Confirm that the marks in etcd are valid after it was restored or replaced. Instances that wait for
     /// this go on.
@@ -109,8 +123,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let (Verb::Inspect { configured, .. }
     | Verb::Export { configured, .. }
     | Verb::Import { configured, .. }
+    | Verb::Identify { configured }
+    | Verb::Create { configured }
     | Verb::Adopt { configured, .. }) = &arguments.verb;
-    let location = locate(configured.config.as_deref(), arguments.folder.as_deref())?;
+    let (location, config) = locate(configured.config.as_deref(), arguments.folder.as_deref())?;
+    let marks_id = config.as_ref().and_then(Config::marks_id).map(MarksId::new);
     match &arguments.verb {
         Verb::Inspect {
             prefix, limit, json, ..
@@ -126,16 +143,28 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         Verb::Export {
             to, without_memos, ..
         } => export(&location, to, *without_memos),
-        Verb::Import { from, dry_run, .. } => import(&location, from, *dry_run),
+        Verb::Import { from, dry_run, .. } => import(&location, marks_id.as_ref(), from, *dry_run),
+        Verb::Identify { .. } => print(&id::identify(&location, marks_id.as_ref())?),
+        Verb::Create { .. } => {
+            let Some((config, file)) = config.zip(configured.config.as_deref()) else {
+                return Err(Failed::wrong(
+                    "name the configuration with --config FILE, because the wait depends on it",
+                ));
+            };
+            match server::missed_marks(&config.store, file) {
+                Some(why) => Err(Failed::wrong(why)),
+                None => print(&id::create(&location, &config)?),
+            }
+        }
         Verb::Adopt { reason, .. } => print(&location.adopt(reason)?),
     }
 }
 
-/// The store in `folder`, or else the configured one.
-fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<Location, Failed> {
+/// The store in `folder`, or else the configured one, and the configuration.
+fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<(Location, Option<Config>), Failed> {
     if let Some(folder) = folder {
-        config.map(super::load_for_client).transpose()?;
-        return Ok(Location::File(folder.to_owned()));
+        let config = config.map(super::load_for_client).transpose()?;
+        return Ok((Location::File(folder.to_owned()), config));
     }
     let config =
         config.ok_or_else(|| Failed::wrong("name the store with --config FILE or --folder FOLDER"))?;
@@ -144,14 +173,19 @@ fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<Location, Fail
         warning.message.insert_str(0, "warning: ");
         eprintln!("{warning}");
     }
-    Location::of(&config)
+    Ok((Location::of(&config)?, Some(config)))
 }
 
 fn export(location: &Location, to: &Path, without_memos: bool) -> Result<(), Failed> {
     let snapshot = location.read_existing()?;
     let mut memos = snapshot.memos;
     // Older versions can't read an export with memos, and the next start writes the others anew.
-    memos.retain(|_, entries| !without_memos && entries.iter().any(|entry| entry["in_effect"] == true));
+    memos.retain(|memo, entries| {
+        !without_memos
+            && entries
+                .iter()
+                .any(|entry| *memo == Memo::Id || entry["in_effect"] == true)
+    });
     let Whole { contents, floors } = &snapshot.whole;
     let write = |out: &mut dyn Write| export::write(out, location.kind(), wall_ms(), &snapshot.whole, &memos);
     if to == Path::new("-") {
@@ -201,7 +235,7 @@ fn write_durably(
     File::open(path.parent().expect("a file is in a folder"))?.sync_all()
 }
 
-fn import(location: &Location, from: &Path, dry_run: bool) -> Result<(), Failed> {
+fn import(location: &Location, marks_id: Option<&MarksId>, from: &Path, dry_run: bool) -> Result<(), Failed> {
     let name = from.display();
     let input: Box<dyn BufRead> = if from == Path::new("-") {
         Box::new(io::stdin().lock())
@@ -211,6 +245,7 @@ fn import(location: &Location, from: &Path, dry_run: bool) -> Result<(), Failed>
     };
     let export =
         export::read(input).map_err(|(line, wrong)| Failed::now(format!("{name}:{line}: {wrong}")))?;
+    id::check_import(location, marks_id, &export.memos)?;
     let (plan, done) = if dry_run {
         let snapshot = location.read()?;
         if let Some(owner) = snapshot.as_ref().and_then(|snapshot| snapshot.owner.as_ref()) {

@@ -134,9 +134,18 @@ impl<S> Config<S> {
 
     /// Whether `store.active` is `all`.
     pub(crate) fn are_all_active(&self) -> bool {
-        self.shown
-            .iter()
-            .any(|(key, value)| key == "store.active" && value == "all")
+        self.text_of("store.active") == Some("all")
+    }
+
+    /// `store.id`.
+    pub(crate) fn marks_id(&self) -> Option<&str> {
+        self.text_of("store.id")
+    }
+
+    /// For keys that have no field, because the released types can't grow.
+    fn text_of(&self, path: &str) -> Option<&str> {
+        let (_, value) = self.shown.iter().find(|(key, _)| key == path)?;
+        value.as_str()
     }
 
     /// The fences of all rules, whatever protocol they are for.

@@ -85,6 +85,9 @@ section! {
         /// The folder for `kind: file`. A relative path begins at the folder in which you start fencegate,
         /// and ~/ at the home folder.
         path: Folder = "./fencegate-data",
+        /// With this key, fencegate serves only from marks that have this id. So it doesn't begin anew after its folder
+        /// was lost, or with a wrong prefix. `fencegate store identify` gives existing marks an id.
+        id: Optional<Id> => "marks-5f0c2a9e41d7b386",
         /// The URLs of the etcd members. Use http:// for all of them, or https:// for all of them.
         endpoints: Optional<List<WithPlace<Endpoint>>> => "[\"http://127.0.0.1:2379\"]",
         /// All keys in etcd begin with this prefix. Instances in front of the same backend need the same
@@ -136,6 +139,8 @@ scalars! {
     Endpoint(String): "a URL", "URLs, as http://HOST:PORT", Form::Like("https?://.+"), endpoint;
     /// What keys in etcd start with.
     Prefix(String): "a prefix", "prefixes", Form::Like("/.+/"), prefix;
+    /// The id of the marks.
+    Id(String): "an id", "ids", Form::Like("[A-Za-z0-9._-]{1,64}"), id;
     /// The length of a lease.
     Lease(Duration): "a duration", "durations", Form::Like(units::DURATION), lease => clean_duration::<Lease>;
 }
@@ -162,6 +167,10 @@ impl StoreKeys {
                 store_folder::choose(reader, &self.places, self.path).map(|path| Store::File { path })
             }
             StoreKind::Etcd => self.etcd(reader).map(Store::Etcd),
+            StoreKind::Memory if self.id.is_some() => {
+                reader.problem_at_key(&self.places, "id", "is for kind: file or kind: etcd");
+                None
+            }
             StoreKind::Memory => {
                 reader.warn(self.places.at, "store: with kind: memory the marks are lost when fencegate stops; after that, old tokens are accepted again");
                 Some(Store::Memory)
@@ -317,6 +326,16 @@ fn prefix(text: &str) -> Result<String, String> {
     sound.then(|| text.to_owned()).ok_or_else(|| {
         format!("{text:?} is not a prefix; it must start and end with a slash, have a name in between (such as /fencegate/default/), and have at most {BYTES_MAX} bytes")
     })
+}
+
+fn id(text: &str) -> Result<String, String> {
+    let is_plain = |sign: char| sign.is_ascii_alphanumeric() || "._-".contains(sign);
+    match (1..=64).contains(&text.len()) && text.chars().all(is_plain) {
+        true => Ok(text.to_owned()),
+        false => Err(format!(
+            "{text:?} is not an id; use 1 to 64 letters, digits and . _ -"
+        )),
+    }
 }
 
 /// etcd counts leases in whole seconds.

@@ -46,6 +46,7 @@ pub use self::reload::compare;
 pub(crate) use self::reload::keys_for_restart;
 use self::running::Running;
 use self::signals::Signals;
+pub(crate) use self::store::check_folder;
 pub use self::store::settings;
 use self::systemd::Systemd;
 use crate::config::{self, Store};
@@ -103,7 +104,7 @@ pub enum Failure {
     #[error(transparent)]
     OpenEtcd(#[from] etcd::OpenError),
     /// The store has marks that can't be compared with the tokens of the rules, or memos that can't be read. Or it
-    /// has no marks, while there are some beside the configuration.
+    /// has no marks, while there are some beside the configuration. Or it lacks those of `store.id`.
     #[error("{0}")]
     OtherKinds(String),
     /// An address can't be listened on.

@@ -16,7 +16,7 @@ use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
 use crate::marks::ledger::etcd::{Agent, Event, Login, Settings};
 use crate::marks::ledger::file::FileLedger;
 use crate::marks::ledger::memory::MemoryLedger;
-use crate::marks::ledger::{Found, Ledger, MemoError, Memos, SettleAfter};
+use crate::marks::ledger::{Found, FoundId, Ledger, MarksId, MemoError, Memos, SettleAfter};
 use crate::observe::events::Role;
 use crate::observe::{Metrics, Progress, instance, record};
 
@@ -106,10 +106,11 @@ pub fn hold_of(found: Found, settle_after: Duration) -> Duration {
 /// The store is damaged, another process uses it, or its marks can't be compared with the tokens of the
 /// rules. It is no error if etcd can't be reached.
 pub fn open(config: &Config, on_pause: OnPause, metrics: &Arc<Metrics>) -> Result<Opened, Failure> {
+    check_folder(config)?;
     let longest = SettleAfter::new(on_pause.settle_after(config));
     let settle_after = longest.get();
     let (marks, ledger, found) = match &config.store {
-        Store::Etcd(store) => return share(store, config.are_all_active(), longest, metrics),
+        Store::Etcd(store) => return share(store, config, longest, metrics),
         Store::File { path } => open_file(path, &Kinds::of(config.fences()), settle_after, metrics)?,
         Store::Memory => {
             let (clean, settle_after) = (true, Duration::ZERO);
@@ -145,6 +146,17 @@ pub fn open(config: &Config, on_pause: OnPause, metrics: &Arc<Metrics>) -> Resul
         shared: None,
         settle_after: longest,
     })
+}
+
+/// Refuses a folder without the marks of `store.id`, and changes nothing in it.
+pub(crate) fn check_folder(config: &Config) -> Result<(), Failure> {
+    let (Store::File { path }, Some(id)) = (&config.store, config.marks_id()) else {
+        return Ok(());
+    };
+    let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+    let found = FoundId::in_folder(path).map_err(|error| without_memos(&error))?;
+    let checked = MarksId::new(id).check(found);
+    checked.map_err(|wrong| Failure::OtherKinds(format!("{}: {wrong}", folder.display())))
 }
 
 /// A gate that can't read its memos doesn't serve (S14).
@@ -185,7 +197,7 @@ fn open_file(
 
 fn share(
     store: &EtcdStore,
-    are_all_active: bool,
+    config: &Config,
     settle_after: SettleAfter,
     metrics: &Arc<Metrics>,
 ) -> Result<Opened, Failure> {
@@ -197,7 +209,8 @@ fn share(
         .ownership(Role::Standby, "it has not owned the store yet");
     metrics.owner.show();
     let agent = Agent::start_as(
-        are_all_active,
+        config.are_all_active(),
+        config.marks_id().map(MarksId::new),
         settings(store, settle_after.clone()),
         on_commit,
         tell,

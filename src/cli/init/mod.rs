@@ -12,6 +12,7 @@ use ipnet::IpNet;
 
 use self::file::{Changed, NewFiles};
 use super::failed::{Failed, print};
+use super::store::id;
 use super::text::plain;
 use crate::base::cold::CollectCold;
 use crate::config::Problem;
@@ -35,6 +36,10 @@ pub(super) struct Arguments {
     /// Add a job to the existing configuration, or more stores to the job of --name. Comments and edits stay.
     #[arg(long)]
     add: bool,
+    /// Also make the folder of the marks, and write its id into the configuration. The gate then refuses to start if that
+    /// folder is lost.
+    #[arg(long)]
+    strict: bool,
     /// The name of the job's lock. The gate then refuses the tokens of other locks.
     #[arg(long, value_name = "NAME", value_parser = lock_name)]
     name: Option<String>,
@@ -71,8 +76,23 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         true => Some(Before::read(output)?),
         false => file::refuse_existing(output).map(|()| None)?,
     };
+    if arguments.strict
+        && before
+            .as_ref()
+            .is_some_and(|before| before.config.marks_id().is_none())
+    {
+        return Err(Failed::wrong(format!(
+            "{} has no store.id, and --add leaves the marks as they are; run `fencegate store identify` first, or leave out --strict",
+            output.display()
+        )));
+    }
     let runtime = super::runtime()?;
     let mut draft = runtime.block_on(arguments.draft(before.as_ref()))?;
+    let marks = PathBuf::from(draft.marks_folder());
+    let marks_id = (arguments.strict && !arguments.add)
+        .then(|| id::id_for(&marks))
+        .transpose()?;
+    draft.marks_id = marks_id.as_ref().map(ToString::to_string);
     let mut files = NewFiles::default();
     for (path, secret) in &draft.secrets {
         files.add(Path::new(path), &format!("{secret}\n"), 0o600)?;
@@ -96,6 +116,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
             .map(|()| adding::start_of(output, &config))?,
         None => files.add(output, &text, 0o644).map(|_| Start::Serve)?,
     };
+    if let Some(marks_id) = &marks_id {
+        id::prepare(&marks, marks_id)?;
+    }
     files.keep();
     warnings
         .iter()

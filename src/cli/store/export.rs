@@ -119,6 +119,7 @@ pub(super) fn write(
         format: match (memos.is_empty(), floors.is_empty()) {
             (true, true) => FORMAT,
             (true, false) => FORMAT_FLOORS,
+            (false, _) if memos.contains_key(&Memo::Id) => FORMAT_ID,
             (false, _) => FORMAT_MEMOS,
         },
         version: env!("CARGO_PKG_VERSION").into(),
@@ -217,7 +218,7 @@ fn read_lines(lines: &mut Lines<impl BufRead>) -> Result<Export, ExportError> {
         match serde_json::from_slice(lines.next()?)? {
             Line::Floor(line) if format >= FORMAT_FLOORS => add_floor(floors, &line)?,
             Line::Floor(_) => return Err(ExportError::UnexpectedFloor),
-            Line::Memo(line) if format == FORMAT_MEMOS => {
+            Line::Memo(line) if format >= FORMAT_MEMOS => {
                 export.memos.entry(line.name).or_default().push(line.entry)
             }
             Line::Memo(_) => return Err(ExportError::UnexpectedMemo { format }),
@@ -245,7 +246,7 @@ fn read_first(text: &[u8]) -> Result<(Export, u64), ExportError> {
     // Another version may have other members, so the version is compared before they are read.
     let value: Value = serde_json::from_slice(text)?;
     if let Some(format) = value["format"].as_u64()
-        && !(FORMAT..=FORMAT_MEMOS).contains(&format)
+        && !(FORMAT..=FORMAT_ID).contains(&format)
     {
         return Err(ExportError::UnknownFormat { format });
     }
@@ -335,6 +336,8 @@ const FORMAT: u64 = 1;
 const FORMAT_FLOORS: u64 = 2;
 /// The format of an export with memos.
 const FORMAT_MEMOS: u64 = 3;
+/// The format of an export of marks that have an id.
+const FORMAT_ID: u64 = 4;
 
 #[cfg(test)]
 mod tests;

@@ -9,9 +9,9 @@ use crate::cli::failed::Failed;
 use crate::cli::text::plain;
 use crate::config::Store;
 use crate::gate::Config;
-use crate::marks::ledger::etcd::Settings;
+use crate::marks::ledger::etcd::{Reader, Settings, memos_of};
 use crate::marks::ledger::file::{Offline, OpenError};
-use crate::marks::ledger::{MemoEntries, MemoError, Memos, SettleAfter, Whole};
+use crate::marks::ledger::{FoundId, MarksId, Memo, MemoEntries, MemoError, Memos, SettleAfter, Whole};
 use crate::server;
 
 /// Where the marks are.
@@ -81,6 +81,25 @@ impl Location {
         })
     }
 
+    /// The id of the marks. A gate may be running.
+    pub(super) fn id(&self) -> Result<FoundId, Failed> {
+        let reader = match self {
+            Location::File(path) => return Ok(FoundId::in_folder(path)?),
+            Location::Etcd(settings) => Reader::open(Settings::clone(settings))?,
+        };
+        Ok(match reader.view().found {
+            None => FoundId::NoMarks,
+            Some(_) => FoundId::of(MarksId::among(&reader.memos()?)),
+        })
+    }
+
+    pub(super) fn memos(&self) -> Result<Memos, Failed> {
+        match self {
+            Location::File(path) => Ok(Memos::in_folder(path)),
+            Location::Etcd(settings) => Ok(memos_of(Settings::clone(settings))?),
+        }
+    }
+
     /// Imports the marks, floors, resets and memos, while no gate can use the store.
     pub(super) fn import(&self, offered: &Whole, memos: &MemoEntries) -> Result<Plan, Failed> {
         let path = match self {
@@ -89,7 +108,9 @@ impl Location {
         };
         let (store, held) = Offline::open_all(path)?;
         let plan = Plan::new(&held, offered)?;
-        Memos::in_folder(path).add(memos)?;
+        let mut memos = memos.clone();
+        let id = memos.split_off(&Memo::Id);
+        Memos::in_folder(path).add(&memos)?;
         store
             .change_all(&plan.changes, &plan.floors, plan.marker)
             .map_err(|error| {
@@ -97,6 +118,8 @@ impl Location {
                     "it is not known whether the marks were imported: {error}; import them again"
                 ))
             })?;
+        // After the marks, so that a gate with `store.id` refuses the folder of an import that was killed.
+        Memos::in_folder(path).add(&id)?;
         Ok(plan)
     }
 

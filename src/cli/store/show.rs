@@ -6,7 +6,7 @@ use super::location::Location;
 use super::{Snapshot, marker_text};
 use crate::base::time::rfc3339;
 use crate::cli::text::{plain, table};
-use crate::marks::ledger::{AuditEntry, Mark};
+use crate::marks::ledger::{AuditEntry, Mark, MarksId};
 use crate::server::admin::floors;
 
 /// The store, with at most `limit` marks whose names start with `prefix`, and the latest `limit` resets.
@@ -18,6 +18,7 @@ pub(super) fn json(location: &Location, snapshot: &Snapshot, prefix: &str, limit
     let mut value = json!({
         "kind": location.kind(),
         "place": location.place(),
+        "id": MarksId::among(&snapshot.memos).map(|id| id.to_string()),
         "format": snapshot.format,
         "clean": contents.found.clean,
         "settle_after_ms": u64::try_from(contents.found.settle_after.as_millis()).unwrap_or(u64::MAX),
@@ -63,6 +64,9 @@ pub(super) fn text(location: &Location, snapshot: &Snapshot, shown: &Value) -> S
     let (contents, format) = (&snapshot.whole.contents, snapshot.format);
     let marker = marker_text(contents.found);
     let mut text = format!("store    {location}\nformat   {format}\nmarker   {marker}\n");
+    if let Some(id) = MarksId::among(&snapshot.memos) {
+        text += &format!("id       {id}\n");
+    }
     for (name, value) in &snapshot.details {
         text += &format!("{name:<8} {}\n", plain(value));
     }

@@ -24,6 +24,8 @@ pub(crate) enum Memo {
     Names,
     /// The newest known primary of each store that fails over.
     Primaries,
+    /// The id of the marks. It is the last one, so that an import writes it after all others.
+    Id,
 }
 
 /// The entries of several memos.
@@ -65,12 +67,13 @@ pub(super) trait Place: Send + Sync {
 }
 
 impl Memo {
-    pub(crate) const ALL: [Memo; 2] = [Memo::Names, Memo::Primaries];
+    pub(crate) const ALL: [Memo; 3] = [Memo::Names, Memo::Primaries, Memo::Id];
 
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Memo::Names => "names",
             Memo::Primaries => "primaries",
+            Memo::Id => "id",
         }
     }
 }
@@ -84,7 +87,8 @@ impl Memos {
         }
     }
 
-    /// Those in the folder of a file store. Only the process that has locked the folder may change them.
+    /// Those in the folder of a file store. Only the process that has locked the folder may change those that
+    /// gates write.
     pub(crate) fn in_folder(path: &Path) -> Memos {
         Memos::at(InFolder(path.to_owned()))
     }

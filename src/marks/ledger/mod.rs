@@ -15,6 +15,7 @@ pub mod file;
 mod floor;
 mod footprint;
 mod gathering;
+mod id;
 pub mod memory;
 mod memos;
 pub mod vacant;
@@ -30,6 +31,7 @@ pub(crate) use self::floor::Floor;
 pub use self::floor::{FloorChange, Floors};
 pub use self::footprint::Footprint;
 pub(crate) use self::footprint::{Crew, CrewReply, KeeperHandle, Lift, OnReply, Presence, Sessions, Uses};
+pub(crate) use self::id::{FoundId, MarksId, WrongMarks};
 pub(crate) use self::memos::{Memo, MemoEntries, MemoError, Memos};
 use crate::base::{Token, TokenFormat};
 /// How the run before this one has ended, as its marker in the store says.

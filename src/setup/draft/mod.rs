@@ -33,6 +33,8 @@ pub(crate) struct Draft {
     /// The configuration's path without its extension. The names of the other files begin with it.
     stem: String,
     pub wishes: Wishes,
+    /// The `store.id` of a new file.
+    pub marks_id: Option<String>,
     /// The address at which the jobs reach the gate.
     pub ip: IpAddr,
     pub tls: Option<GateTls>,
@@ -122,6 +124,7 @@ impl Draft {
         Ok(Draft {
             stem: whole_path(&output.with_extension(""))?,
             wishes,
+            marks_id: None,
             ip,
             tls: tls.transpose().map_err(wrong)?,
             existing: Existing::default(),
@@ -279,9 +282,14 @@ impl Draft {
         self.resources.iter().zip(names).filter_map(guard).collect_cold()
     }
 
+    /// The `store.path` of a new file.
+    pub fn marks_folder(&self) -> String {
+        format!("{}.marks", self.stem)
+    }
+
     /// The text of a new file.
     pub fn configuration(&self) -> String {
-        let store = yaml! { kind: "file", path: format!("{}.marks", self.stem) };
+        let store = yaml! { kind: "file", path: self.marks_folder(), id: self.marks_id.clone() };
         let whole = yaml! {
             version: "2",
             store: store.commented("the highest tokens: never delete or restore it"),

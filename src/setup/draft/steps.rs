@@ -93,6 +93,7 @@ impl Draft {
                 .iter()
                 .map(|(path, _)| format!("Wrote {path}, which only you can read.")),
         );
+        lines.extend(change.is_none().then(|| self.note_on_marks(&file)));
         let listeners = if change.is_some() {
             "this job's listeners"
         } else {
@@ -164,6 +165,19 @@ impl Draft {
             options("--store", &steps.stores),
             if steps.is_anonymous { " --anonymous" } else { "" },
         )
+    }
+
+    fn note_on_marks(&self, file: &str) -> String {
+        let folder = self.marks_folder();
+        match self.marks_id {
+            Some(_) => format!(
+                "The marks are in {folder}. The gate starts only with that folder, so keep it on a lasting disk."
+            ),
+            None => format!(
+                "If the gate ever loses {folder}, it begins anew, and accepts old tokens. To prevent that, use init --strict, or run \
+                 `fencegate store identify -c {file}` after step 1."
+            ),
+        }
     }
 
     fn note_on_tls(&self) -> Option<String> {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use super::{FORMAT, FORMAT_MEMOS};
+use super::{FORMAT, FORMAT_ID};
 use crate::base::TokenFormat;
 
 #[derive(Debug, thiserror::Error)]
@@ -18,7 +18,7 @@ pub(in crate::cli::store) enum ExportError {
     #[error("the line is longer than {bytes_max} bytes")]
     LongLine { bytes_max: u64 },
     #[error(
-        "the export has format {format}, and this version of fencegate reads {FORMAT} to {FORMAT_MEMOS}; use the version that wrote it"
+        "the export has format {format}, and this version of fencegate reads {FORMAT} to {FORMAT_ID}; use the version that wrote it"
     )]
     UnknownFormat { format: u64 },
     #[error("the first line of the export is missing")]

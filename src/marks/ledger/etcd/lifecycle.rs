@@ -18,17 +18,19 @@ use super::one::election::{Won, stand};
 use super::one::marker::MarkerWriter;
 use super::one::sessions;
 use super::one::writer::Writer;
-use super::pages::all_marks;
+use super::pages::{ReadError, all_marks};
 use super::standby::{LookError, Seen, look};
 use super::tenure::{Renewal, Tenure};
 use super::values::Keys;
-use super::{EtcdLedger, Event, OpenError, Recorder, Role, Status, version};
+use super::{EtcdLedger, Event, OpenError, Recorder, Role, Status, memos, version};
 use crate::base::pause::Pause;
 use crate::decide::owner::Turn;
-use crate::marks::ledger::{Found, NamedMarks};
+use crate::marks::ledger::{Found, MarksId, NamedMarks};
 
 pub(super) struct Lifecycle {
     pub(super) cluster: Arc<Cluster>,
+    /// The id that the marks must have.
+    pub(super) marks_id: Option<MarksId>,
     pub(super) events: UnboundedSender<Event>,
     pub(super) status: Arc<Mutex<Status>>,
     /// Only if all instances are active.
@@ -104,6 +106,16 @@ impl Lifecycle {
         self.status.lock().owner.clone_from(&seen.owner);
         if let Err(error) = check_complete(&self.cluster.keys, &seen) {
             return self.fatal(error);
+        }
+        if let Some(id) = &self.marks_id {
+            match Box::pin(memos::check_id(&self.cluster, &seen, id)).await {
+                Ok(()) => {}
+                Err(ReadError::Fatal(error)) => return self.fatal(error),
+                Err(ReadError::Failure(failure)) => {
+                    self.cluster.unanswered(&failure);
+                    return Next::Wait(failing.next());
+                }
+            }
         }
         if self.crew_state.is_some() || seen.are_all_active() {
             return Box::pin(self.step_with_crew(&seen, failing)).await;

@@ -4,15 +4,20 @@
 use std::sync::Arc;
 
 use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, TxnResponse};
+use serde::de::DeserializeOwned;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::task::JoinHandle;
 
-use super::OpenError;
 use super::cluster::{Answer as _, Cluster, keys_read};
 use super::failure::Failure;
 use super::history::History;
-use super::settings::DEADLINE;
+use super::pages::ReadError;
+use super::settings::{DEADLINE, Settings};
+use super::standby::Seen;
 use super::values::Keys;
+use super::{OpenError, spawn};
 use crate::marks::ledger::memos::{Memo, MemoEntries, Memos, Place, PlaceError, decode};
+use crate::marks::ledger::{FoundId, MarksId};
 use crate::net::reply::{ReplyTo, reply_channel};
 
 struct InEtcd {
@@ -22,7 +27,7 @@ struct InEtcd {
 }
 
 /// The memos, and what starts their task on the agent's thread. The task ends with that thread.
-pub(super) fn open(cluster: Arc<Cluster>) -> (Memos, impl FnOnce() + Send) {
+pub(super) fn open(cluster: Arc<Cluster>) -> (Memos, impl FnOnce() -> JoinHandle<()> + Send) {
     let (requests, mut queue) = unbounded_channel();
     let keys = cluster.keys.clone();
     let memos = Memos::at(InEtcd { keys, requests });
@@ -31,26 +36,50 @@ pub(super) fn open(cluster: Arc<Cluster>) -> (Memos, impl FnOnce() + Send) {
             while let Some((transaction, reply)) = queue.recv().await {
                 reply.send(Box::pin(transact(&cluster, &transaction)).await);
             }
-        });
+        })
     };
     (memos, start)
+}
+
+/// The memos of a prefix, for a program without an agent. Their thread ends when they are dropped.
+pub(crate) fn memos_of(settings: Settings) -> Result<Memos, OpenError> {
+    settings.check()?;
+    let (memos, start) = open(Arc::new(Cluster::new(settings)));
+    spawn(|| async move { drop(start().await) })?;
+    Ok(memos)
 }
 
 /// All memos at one revision.
 pub(super) async fn all(cluster: &Cluster, revision: i64) -> Result<MemoEntries, OpenError> {
     let mut all = MemoEntries::new();
     for memo in Memo::ALL {
-        let key = key(&cluster.keys, memo);
-        let answer = cluster
-            .get(&*key, Some(GetOptions::new().with_revision(revision)))
-            .await?;
-        let entries = decode(&key, answer.kvs().first().map(etcd_client::KeyValue::value));
-        all.insert(
-            memo,
-            entries.map_err(|error| OpenError::Failed(error.to_string()))?,
-        );
+        all.insert(memo, read(cluster, memo, revision).await?);
     }
     Ok(all)
+}
+
+/// Refuses a prefix without the marks of this id.
+pub(super) async fn check_id(cluster: &Cluster, seen: &Seen, id: &MarksId) -> Result<(), ReadError> {
+    let found = match seen.marker {
+        None => FoundId::NoMarks,
+        Some(_) => FoundId::of(read(cluster, Memo::Id, seen.origin.revision).await?),
+    };
+    let prefix = &cluster.settings.prefix;
+    let refusal = |wrong| OpenError::Settings(format!("the prefix {prefix} in etcd: {wrong}"));
+    Ok(id.check(found).map_err(refusal)?)
+}
+
+async fn read<T: DeserializeOwned>(
+    cluster: &Cluster,
+    memo: Memo,
+    revision: i64,
+) -> Result<Vec<T>, ReadError> {
+    let key = key(&cluster.keys, memo);
+    let answer = cluster
+        .get(&*key, Some(GetOptions::new().with_revision(revision)))
+        .await?;
+    let entries = decode(&key, answer.kvs().first().map(etcd_client::KeyValue::value));
+    Ok(entries.map_err(|error| OpenError::Failed(error.to_string()))?)
 }
 
 async fn transact(cluster: &Cluster, transaction: &Txn) -> Result<TxnResponse, Failure> {

@@ -46,6 +46,7 @@ use self::failure::Failure;
 use self::jobs::{Caller, Job, Pending};
 use self::leases::Leases;
 use self::lifecycle::Lifecycle;
+pub(crate) use self::memos::memos_of;
 use self::one::sessions::OwnSessions;
 use self::probe::Probe;
 pub use self::settings::{Login, Settings, Tls};
@@ -55,8 +56,8 @@ pub(crate) use self::tenure::Watchdog;
 pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
 use super::{
-    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, Memos, NamedMarks, Presence,
-    Sessions, StoreError,
+    AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, MarksId, Memos, NamedMarks,
+    Presence, Sessions, StoreError,
 };
 use crate::net::reply::{ReplyTo, reply_channel};
 use crate::net::task::{self, Runtime, SpawnBoxed};
@@ -189,12 +190,14 @@ impl Agent {
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         events: UnboundedSender<Event>,
     ) -> Result<Agent, OpenError> {
-        Agent::start_as(false, settings, on_commit, events)
+        Agent::start_as(false, None, settings, on_commit, events)
     }
 
     /// The same for either mode. If all instances are active, this one serves only after [`Agent::declare`].
+    /// With `marks_id`, it writes nothing to a prefix that lacks this id.
     pub(crate) fn start_as(
         are_all_active: bool,
+        marks_id: Option<MarksId>,
         settings: Settings,
         on_commit: Arc<dyn Fn(Duration) + Send + Sync>,
         events: UnboundedSender<Event>,
@@ -206,6 +209,7 @@ impl Agent {
         let (stop, stopped) = watch::channel(false);
         let lifecycle = Lifecycle {
             cluster: cluster.clone(),
+            marks_id,
             events,
             status: status.clone(),
             crew_state: crew_state.clone(),
