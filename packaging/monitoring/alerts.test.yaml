@@ -20,6 +20,10 @@ tests:
         values: 0x20 60+60x20
       - series: 'fencegate_uncompared_writes_total{job="fencegate",instance="a"}'
         values: 0x20 60+60x20
+      - series: 'fencegate_slow_writes_total{job="fencegate",instance="a"}'
+        values: 0x20 60+60x20
+      - series: 'fencegate_empty_start_timestamp_seconds{job="fencegate",instance="a"}'
+        values: 0x20 1260x20
       - series: 'fencegate_in_doubt_writes{job="fencegate",instance="a"}'
         values: 0x20 1x20
       - series: 'fencegate_store_commit_seconds_sum{job="fencegate",instance="a"}'
@@ -55,6 +59,8 @@ tests:
           - { labels: '{alertname="FencegateOwnershipUnstable"}', value: 1 }
           - { labels: '{alertname="FencegateStaleHolder"}', value: 1 }
           - { labels: '{alertname="FencegateTokenNotCompared"}', value: 1 }
+          - { labels: '{alertname="FencegateSlowWrites"}', value: 1 }
+          - { labels: '{alertname="FencegateMarksWereEmpty"}', value: 1 }
           - { labels: '{alertname="FencegateUnavailable"}', value: 1 }
           - { labels: '{alertname="FencegateWritesInDoubt"}', value: 1 }
           - { labels: '{alertname="FencegateSlowCommits"}', value: 1 }
@@ -78,6 +84,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="FencegateTokenNotCompared"}', value: 1 }
       - { expr: 'ALERTS{alertstate="firing"}', eval_time: 30m, exp_samples: [] }
+
+  - name: a start with empty marks is reported for an hour
+    interval: 1m
+    input_series:
+      - series: 'fencegate_empty_start_timestamp_seconds{job="fencegate",instance="a"}'
+        values: 1x70
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 59m
+        exp_samples:
+          - { labels: '{alertname="FencegateMarksWereEmpty"}', value: 1 }
+      - { expr: 'ALERTS{alertstate="firing"}', eval_time: 62m, exp_samples: [] }
 
   - name: both instances stand by
     interval: 1m

@@ -42,6 +42,22 @@ groups:
           summary: "Writes with a token pass {{ $labels.listener }} without a fence."
           description: "An old holder can write there. The log and the admin page name the nearest rule: correct it."
 
+      - alert: FencegateSlowWrites
+        expr: >-
+          increase(fencegate_slow_writes_total[15m]) > 0
+          or (fencegate_slow_writes_total > 0 unless fencegate_slow_writes_total offset 15m)
+        labels: { severity: warning }
+        annotations:
+          summary: "A write at {{ $labels.listener }} took longer than settle_after."
+          description: "After a crash or a lost connection, such a write can land late. Raise settle_after above the time in the log."
+
+      - alert: FencegateMarksWereEmpty
+        expr: time() - max by (job) (fencegate_empty_start_timestamp_seconds > 0) < 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "A gate of {{ $labels.job }} has begun with empty marks."
+          description: "If that was no first start, the marks were lost, and old tokens pass. Stop all earlier holders, and check the volume or the prefix."
+
       - alert: FencegateUnavailable
         expr: rate(fencegate_requests_total{decision="unavailable"}[2m]) > 0 and on (job, instance) fencegate_owner == 1
         for: 5m

@@ -21,7 +21,7 @@ pub mod upstream;
 
 use std::fmt::Debug;
 use std::future::Future;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -331,6 +331,17 @@ impl<P: Protocol> Gate<P> {
     #[must_use]
     pub fn decisions(&self, rule: Option<usize>) -> &Decisions {
         &self.decisions[rule.unwrap_or(self.decisions.len() - 1)]
+    }
+
+    /// The store has answered so many fenced writes after this time, and could not give proof for them.
+    #[inline]
+    pub(crate) fn check_duration(&self, writes: u64, took: Duration, client: IpAddr) {
+        let settle_after = self.listener.upstream.settle_after;
+        if took > settle_after {
+            self.decisions(None)
+                .warnings
+                .slow_writes(writes, took, settle_after, client);
+        }
     }
 }
 

@@ -184,6 +184,9 @@ pub struct Metrics {
     requests: Family<Labels<4>, RequestCounter>,
     unfenced_writes: Family<Labels<3>, RequestCounter>,
     uncompared_writes: Family<Labels<1>, RequestCounter>,
+    slow_writes: Family<Labels<1>, RequestCounter>,
+    /// When a gate last began with these marks while they were empty, in seconds since 1970.
+    pub(crate) empty_start: Gauge,
     failed_logins: Family<Labels<2>, RequestCounter>,
     in_flight: Gauge,
     in_doubt: Gauge,
@@ -255,6 +258,16 @@ impl Metrics {
                 &mut registry,
                 "uncompared_writes",
                 "Writes that carried a token and were forwarded without a fence",
+            ),
+            slow_writes: register(
+                &mut registry,
+                "slow_writes",
+                "Writes without proof that the store has answered later than settle_after",
+            ),
+            empty_start: register_seconds(
+                &mut registry,
+                "empty_start_timestamp",
+                "When a gate last began with these marks while they were empty; 0 if unknown",
             ),
             failed_logins: register(
                 &mut registry,
@@ -334,8 +347,11 @@ impl Metrics {
         let uncompared = self
             .uncompared_writes
             .get_or_create_owned(std::array::from_ref(&listener));
+        let slow = self
+            .slow_writes
+            .get_or_create_owned(std::array::from_ref(&listener));
         Decisions {
-            warnings: Arc::new(Warnings::new(&listener.1, uncompared)),
+            warnings: Arc::new(Warnings::new(&listener.1, uncompared, slow)),
             by_decision: DECISIONS.map(|(_, decision)| {
                 let decision = ("decision", decision.to_owned());
                 let labels = [listener.clone(), rule.clone(), mode.clone(), decision];

@@ -42,7 +42,7 @@ pub const STANDBY: &str = "this instance is no longer the owner: it is on standb
 /// The process starts with the wait after a crash.
 pub const STARTED_AFTER_CRASH: &str =
     "the earlier run did not stop cleanly: raises wait until its last writes can no longer take effect";
-/// The process has made a new folder of marks.
+/// The process has begun without any mark.
 pub const NEW_STORE: &str =
     "the store is new and empty: this is only safe if this backend was never fenced before";
 /// Lines were dropped before this one.

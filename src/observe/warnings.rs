@@ -1,4 +1,4 @@
-//! Warnings about requests that pass, although something is wrong with their tokens. Each configuration of a
+//! Warnings about requests that pass, although something is wrong with them. Each configuration of a
 //! listener has its own, so a reload clears them.
 
 use std::net::IpAddr;
@@ -16,6 +16,7 @@ use crate::decide::rules::Miss;
 pub(crate) struct Warnings {
     listener: Box<str>,
     uncompared_writes: RequestCounter,
+    slow_writes: RequestCounter,
     began: Instant,
     /// Each sample uses up one second. This is the first unused one since `began`.
     sampled_until: AtomicU64,
@@ -42,10 +43,15 @@ pub(crate) struct Warning {
 pub(crate) struct Uncompared(Option<Box<Miss>>);
 
 impl Warnings {
-    pub(super) fn new(listener: &str, uncompared_writes: RequestCounter) -> Warnings {
+    pub(super) fn new(
+        listener: &str,
+        uncompared_writes: RequestCounter,
+        slow_writes: RequestCounter,
+    ) -> Warnings {
         Warnings {
             listener: listener.into(),
             uncompared_writes,
+            slow_writes,
             began: Instant::now(),
             sampled_until: AtomicU64::new(0),
             has_seen_s3: AtomicBool::new(false),
@@ -97,6 +103,14 @@ impl Warnings {
     /// Warns of a token that has raised a mark, and that a floor would refuse later.
     pub(crate) fn unordered_token(&self, subject: String, client: IpAddr) {
         self.warn(UNORDERED, Miss::without_rule(subject), client);
+    }
+
+    /// Warns that the store has worked on so many writes for longer than `settle_after` (A4).
+    #[cold]
+    pub(crate) fn slow_writes(&self, count: u64, took: Duration, settle_after: Duration, client: IpAddr) {
+        self.slow_writes.inc_by(count);
+        let subject = format!("{took:.1?} > {settle_after:?}");
+        self.warn(SLOW, Miss::without_rule(subject), client);
     }
 
     pub(crate) fn all(&self) -> Vec<Warning> {
@@ -158,6 +172,12 @@ const UNCOMPARED: [&str; 3] = [
     "uncompared-token",
     "a write with a token passed without a fence",
     "a stale holder can write there; correct the rule, or add one with mode: observe if this data needs no fence",
+];
+const SLOW: [&str; 3] = [
+    "slow-write",
+    "a write took longer than settle_after",
+    "after a crash, a stop or a lost connection, such a write can land behind a new holder's; set upstream.settle_after \
+     above the store's longest request",
 ];
 const UNORDERED: [&str; 3] = [
     "unordered-tokens",

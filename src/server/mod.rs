@@ -16,6 +16,7 @@ mod agreement;
 mod certificates;
 mod core;
 mod declaration;
+mod empty_start;
 mod files;
 mod kill_timer;
 mod listeners;

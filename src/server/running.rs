@@ -142,6 +142,7 @@ impl Running {
                 effective: Arc::clone(&effective),
                 settle_after: settle_after.clone(),
                 on_pause,
+                unexamined: Some(config.store.clone()),
                 naming: Arc::clone(&naming),
                 hold: JoinSet::new(),
             };

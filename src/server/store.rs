@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use super::{Failure, OnPause};
+use super::{Failure, OnPause, empty_start};
 use crate::config::{EtcdStore, Store};
 use crate::decide::owner::take_over;
 use crate::decide::rules::{Kinds, Misfits};
@@ -127,6 +127,9 @@ pub fn open(config: &Config, on_pause: OnPause, metrics: &Arc<Metrics>) -> Resul
         ledger.close(found.clean)?;
         return Err(without_memos(&error));
     }
+    if let Err(error) = empty_start::note(&config.store, &*ledger, &memos, metrics) {
+        tracing::warn!(%error, "it is not known whether the marks are empty");
+    }
     let hold = hold_of(found, settle_after);
     let keeper = Keeper::new(marks, ledger, Arc::clone(metrics), hold);
     if !hold.is_zero() {
@@ -187,9 +190,7 @@ fn open_file(
         return Err(Failure::OtherKinds(complaint));
     }
     let folder = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    if is_new {
-        tracing::warn!(folder = %folder.display(), "{}", record::NEW_STORE);
-    } else {
+    if !is_new {
         tracing::info!(folder = %folder.display(), "the marks were read from the store");
     }
     Ok((marks, Arc::new(ledger), found))

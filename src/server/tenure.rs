@@ -16,11 +16,13 @@ use super::kill_timer::KillTimer;
 use super::naming::{Naming, aside, etcd_retry};
 use super::proof::Proof;
 use super::store::{hold_of, without_memos};
-use super::{Failure, OnPause, end_hold};
+use super::{Failure, OnPause, empty_start, end_hold};
+use crate::config::Store;
 use crate::decide::rules::Misfits;
 use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
 use crate::marks::ledger::etcd::{EtcdLedger, Event, OpenError};
 use crate::marks::ledger::{Found, Ledger, Mark, MemoError, SettleAfter};
+use crate::net::task;
 use crate::observe::events::Role;
 use crate::observe::{Metrics, Turn, record};
 use crate::server::admin::Effective;
@@ -36,6 +38,8 @@ pub struct Tenures {
     /// What a crash has to be waited out for.
     pub settle_after: SettleAfter,
     pub on_pause: OnPause,
+    /// The configured store, until a tenure has found out whether its marks are empty.
+    pub unexamined: Option<Store>,
     pub naming: Arc<Mutex<Naming>>,
     /// Waits for the end of the wait after a crash. Replacing the set aborts the task.
     pub hold: JoinSet<()>,
@@ -52,6 +56,7 @@ impl Tenures {
                     found,
                     answered_at,
                 } => {
+                    self.note_empty_start(&ledger).await;
                     let _no_reload = match self.recall_names(&ledger).await {
                         Ok(Some(naming)) => naming,
                         Ok(None) => continue,
@@ -83,6 +88,22 @@ impl Tenures {
         Failure::OpenEtcd(OpenError::Failed(
             "the thread of the store in etcd has ended by itself; this is a bug".to_owned(),
         ))
+    }
+
+    /// If etcd doesn't answer, the next tenure asks again.
+    async fn note_empty_start(&mut self, ledger: &Arc<EtcdLedger>) {
+        let Some(store) = self.unexamined.take() else {
+            return;
+        };
+        let ledger = Arc::clone(ledger);
+        let memos = Arc::clone(self.current_keeper.memos());
+        let metrics = Arc::clone(&self.metrics);
+        let examine = move || {
+            empty_start::note(&store, &*ledger, &memos, &metrics)
+                .is_err()
+                .then_some(store)
+        };
+        self.unexamined = task::spawn_blocking(examine).await.unwrap_or_default();
     }
 
     /// Takes over the names that other gates have used. `None` if the tenure ends before etcd answers.

@@ -24,6 +24,8 @@ pub(crate) enum Memo {
     Names,
     /// The newest known primary of each store that fails over.
     Primaries,
+    /// When a gate last began with empty marks. It is about this place, so it is not among [`Memo::ALL`].
+    Start,
     /// The id of the marks. It is the last one, so that an import writes it after all others.
     Id,
 }
@@ -67,12 +69,14 @@ pub(super) trait Place: Send + Sync {
 }
 
 impl Memo {
+    /// Those that a gate must be able to read, and that move with the marks.
     pub(crate) const ALL: [Memo; 3] = [Memo::Names, Memo::Primaries, Memo::Id];
 
     pub(crate) fn as_str(self) -> &'static str {
         match self {
             Memo::Names => "names",
             Memo::Primaries => "primaries",
+            Memo::Start => "start",
             Memo::Id => "id",
         }
     }

@@ -49,7 +49,7 @@ pub struct Holder<'k, D: Dialect> {
     /// The session keeps this while the server runs a statement that earlier rules didn't fence.
     loose_before: Option<Earlier<D>>,
     keeper: &'k Arc<Keeper>,
-    origin: Origin,
+    pub(super) origin: Origin,
     cert: Option<ClientCert>,
     login: Login,
     /// The scope of the first login's rule.

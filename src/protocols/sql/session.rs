@@ -49,6 +49,8 @@ pub struct Session<'k, D: Dialect> {
     pub(super) is_overdue: bool,
     /// When bytes last moved. The clock is read only if `idle_timeout` needs it.
     moved_at: Option<Instant>,
+    /// When the server last got fenced bytes that it has not answered. The clock is read only if proof may be lacking.
+    sent_at: Option<Instant>,
     /// Extends `idle_timeout` while the client reads its answers.
     reader: SlowReader,
     /// When the session next gives its empty buffers back.
@@ -103,6 +105,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             has_quit: false,
             is_overdue: false,
             moved_at: None,
+            sent_at: None,
             reader: SlowReader::default(),
             release_at: Instant::now() + RELEASE_EVERY,
             alarm: Alarm::default(),
@@ -329,6 +332,9 @@ impl<'k, D: Dialect> Session<'k, D> {
             return Ok(());
         };
         self.was_at_rest = false;
+        if !self.outbox.is_empty() && self.holder.may_lack_proof() {
+            self.sent_at = flight.is_fenced_write().then(Instant::now);
+        }
         match self.link.server.carry(flight, &mut self.outbox) {
             Sent::All | Sent::Part | Sent::Blocked => Ok(()),
             Sent::Cut(cut) => Err(self.holder.cut(cut).into()),
@@ -375,6 +381,9 @@ impl<'k, D: Dialect> Session<'k, D> {
         let bytes = server.inbox.filled();
         while let len @ 1.. = conversation.receive(&bytes[self.answer_len..])? {
             self.answer_len += len;
+        }
+        if self.sent_at.is_some() && conversation.activity() == Activity::Idle {
+            self.holder.check_duration(self.sent_at.take());
         }
         Ok(())
     }

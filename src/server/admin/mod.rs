@@ -187,12 +187,25 @@ async fn status(State(admin): State<Admin>) -> Json<Value> {
     body["listeners"] = upstreams::listed(&admin);
     body["config_warnings"] = listeners::config_warnings(&admin.gates.load());
     body["warnings"] = listeners::warnings(&admin.gates.load());
+    body["marks_warning"] = json!(warning_of_empty_start(metrics));
     body["store_warning"] = json!(admin.agent.as_ref().and_then(|agent| agent.space()?.warning()));
     let locks = metrics.locks.all().into_iter();
     body["locks"] = locks
         .map(|(name, trouble)| json!({ "name": name, "trouble": trouble, "went_back": metrics.locks.went_back(&name) }))
         .collect_cold();
     Json(body)
+}
+
+/// It lasts for an hour, as the shipped alert does.
+fn warning_of_empty_start(metrics: &Metrics) -> Option<String> {
+    let at_ms = metrics.empty_start.get().unsigned_abs() * 1000;
+    (wall_ms().abs_diff(at_ms) < 3_600_000).then(|| {
+        format!(
+            "The marks were empty when a gate began with them at {}. If that was no first start, they were lost, and old tokens \
+             pass: stop all earlier holders",
+            rfc3339(at_ms)
+        )
+    })
 }
 
 fn readiness(admin: &Admin) -> (StatusCode, Value) {

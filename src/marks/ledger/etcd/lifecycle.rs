@@ -336,13 +336,6 @@ impl Lifecycle {
                 return false;
             }
             Ok(Ok((marks, (sessions, session_writer)))) => {
-                if won.found.is_none() {
-                    tracing::warn!(
-                        prefix = self.cluster.settings.prefix,
-                        "this prefix of etcd is new and empty; that is right only if this backend was never fenced before, and \
-                         all its instances have this prefix"
-                    );
-                }
                 let ledger = EtcdLedger {
                     tenure: tenure.clone(),
                     floors: writer.floors(),

@@ -224,6 +224,8 @@ impl<'a, S: ClientSide> Client<'a, S> {
             // `run` only borrows it, or the task would need room for two.
             let outcome = exchange.run().await;
             let (cut_write, cut_reason) = (exchange.cut_write(), exchange.cut_reason);
+            self.gate
+                .check_duration(1, exchange.write_took, self.peer.address);
             drop(exchange);
             if let Some(reason) = cut_reason {
                 self.log_cut(reason);

@@ -244,6 +244,11 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         if self.is_sent {
             let took = now.saturating_duration_since(self.request_moved_at);
             self.gate.metrics.upstream_seconds.observe(took);
+            if self.flight.as_ref().is_some_and(Flight::is_fenced_write) {
+                self.write_took = self
+                    .held_up_at
+                    .map_or(took, |at| at.saturating_duration_since(self.request_moved_at));
+            }
         }
         self.watch = None;
         if doubtful {

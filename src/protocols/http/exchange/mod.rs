@@ -13,7 +13,7 @@ mod tunnel;
 mod up;
 mod wait;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 pub(crate) use self::cut_write::CutWrite;
 pub(crate) use self::up::open_request;
@@ -129,6 +129,10 @@ pub(crate) struct Exchange<'a, 'k, S> {
     client_reader: SlowReader,
     /// Why the gate has cut the client without an answer of its own.
     pub(super) cut_reason: Option<CutReason>,
+    /// When the answer first had to wait for the client. The time after that says nothing about the backend.
+    held_up_at: Option<Instant>,
+    /// How long the backend took for a fenced write that it has answered. Otherwise zero.
+    pub(super) write_took: Duration,
 }
 
 /// The wait of a newer holder for the end of this answer. The client's speed is measured in windows
@@ -221,6 +225,8 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             backend_reader: SlowReader::default(),
             client_reader: SlowReader::default(),
             cut_reason: None,
+            held_up_at: None,
+            write_took: Duration::ZERO,
         }
     }
 

@@ -61,6 +61,9 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let (deadline, limit) = self.deadline();
         // HTTP/2 can send the rest of an answer meanwhile, and that must end the wait too.
         let has_to_push = !self.side.is_empty();
+        if has_to_push && !self.wants_answer() {
+            self.held_up_at.get_or_insert(self.answer_moved_at);
+        }
         match poll_fn(|cx| self.poll_wait(cx, deadline, has_to_push)).await {
             Woken::Ready => Ok(()),
             Woken::FenceShut => self.fence_shut(),

@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use std::time::Instant;
 
 use tokio::time::timeout;
 
@@ -90,6 +91,29 @@ impl<D: Dialect> Holder<'_, D> {
     /// Why an interrupted statement of this session may still take effect, if it may.
     pub(in crate::protocols::sql) fn gap(&self) -> Option<Arc<str>> {
         self.cover().gap(&self.remote.parts)
+    }
+
+    /// False if the end of the session surely proves that its writes have settled. This is quick.
+    #[inline]
+    pub(in crate::protocols::sql) fn may_lack_proof(&self) -> bool {
+        !self.can_be_found() || !self.remote.parts.is_empty()
+    }
+
+    #[inline]
+    fn can_be_found(&self) -> bool {
+        matches!(self.proof_state.own, Some(Ok(_))) && D::records_sessions(&self.gate().settings.options)
+    }
+
+    /// Warns if the server has answered late, and the session has no proof.
+    #[inline]
+    pub(in crate::protocols::sql) fn check_duration(&self, sent_at: Option<Instant>) {
+        let Some(took) = sent_at.map(|at| at.elapsed()) else {
+            return;
+        };
+        let gate = self.gate();
+        if took > gate.listener.upstream.settle_after && (!self.can_be_found() || self.gap().is_some()) {
+            gate.check_duration(1, took, self.origin.client());
+        }
     }
 
     /// The session's identity for its record, with the parts.

@@ -31,6 +31,10 @@ impl<D: Dialect> Session<'_, D> {
         if self.poll_sockets(cx) || self.needs_new_fences() {
             return Poll::Ready(Ok(()));
         }
+        if self.answer_len > 0 {
+            // The server waits for the client from now on, so the rest of the time is not its work.
+            self.holder.check_duration(self.sent_at.take());
+        }
         let idle_timeout = gate.settings.limits.idle_timeout;
         // While the server takes no more, the gate doesn't read the client.
         let waits_for_server =

@@ -60,6 +60,7 @@ export function alerts(status, config) {
       alert("warn", "This instance stands by. Open the page of the active one", status.owner && [": ", code(status.owner)], "."),
     status.role === "active" && !status.ready && alert("warn", "This instance is starting or stopping."),
     status.store !== "ok" && alert("bad", `The store of the marks is ${status.store}. New holders can't begin.`),
+    status.marks_warning && alert("warn", `${status.marks_warning}.`),
     status.store_warning && alert("warn", `${status.store_warning}.`),
     status.crash_wait_ms > 0 && alert("warn", "The last stop wasn't clean. New holders wait until old writes have settled."),
     !status.last_reload_successful && alert("warn", "The last reload was refused. The earlier configuration is in use."),

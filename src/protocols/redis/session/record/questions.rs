@@ -133,6 +133,7 @@ pub(super) async fn learn(relay: &mut Relay<'_>, rights: Rights) -> Result<Learn
     if let Some(why) = &gap {
         warn_once(relay, "the end of a session is no proof here", why);
     }
+    relay.server.is_provable = gap.is_none();
     let identity = SessionId::new(relay.server.conn(), run_id, id, gap.is_none());
     Ok(Learned::Identity(Box::new(identity)))
 }

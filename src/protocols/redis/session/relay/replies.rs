@@ -1,7 +1,7 @@
 //! Passes the server's replies on to the client, and does what each reply says about the connection.
 
 use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{QUEUED, Relay};
 use crate::base::Reason;
@@ -9,8 +9,9 @@ use crate::observe::paced;
 use crate::protocols::redis::command::SubscriptionKind;
 use crate::protocols::redis::session::End;
 use crate::protocols::redis::session::client::{OwnElements, Transaction};
+use crate::protocols::redis::session::env::Env;
 use crate::protocols::redis::session::pending::{PendingReply, ReplyKind};
-use crate::protocols::redis::session::server::Reply;
+use crate::protocols::redis::session::server::{Reply, Server};
 use crate::wire::resp::Frame;
 use crate::wire::resp::addresses::Piece;
 
@@ -58,6 +59,7 @@ impl<'a> Relay<'a> {
         let took = |sent, writes| {
             let took = heard_at.saturating_duration_since(sent);
             self.env.gate.metrics.upstream_seconds.observe_many(took, writes);
+            check_duration(&self.env, &self.server, writes, took);
         };
         let (len, fine) = self.pending.settle_short(bytes, self.server.sent(), took);
         if len == 0 {
@@ -127,7 +129,11 @@ impl<'a> Relay<'a> {
     /// Settles a command, and notes what its reply says about the connection.
     fn settle(&mut self, reply: PendingReply<'a>, frame: &Frame) {
         if let (Some(sent), true) = (reply.sent, reply.is_fenced_write() && !reply.in_transaction) {
-            self.env.gate.metrics.upstream_seconds.observe(sent.elapsed());
+            let took = sent.elapsed();
+            self.env.gate.metrics.upstream_seconds.observe(took);
+            if !matches!(reply.kind, ReplyKind::Blocking { .. }) {
+                check_duration(&self.env, &self.server, 1, took);
+            }
         }
         let fine = !frame.is_error();
         if fine {
@@ -246,6 +252,7 @@ impl<'a> Relay<'a> {
         if was_full && self.client.takes_replies() {
             // The server's replies were not read meanwhile, so its time begins again.
             self.server.heard_at = Some(Instant::now());
+            self.server.resumed_at = self.server.heard_at;
         }
         if self.client.is_gone {
             // The session goes on only for the replies to writes that were sent (S8).
@@ -255,6 +262,15 @@ impl<'a> Relay<'a> {
             self.pending.unblock();
         }
         Ok(moved)
+    }
+}
+
+/// Warns of slow writes without proof. The time in which their replies have waited for the client doesn't count.
+#[inline]
+fn check_duration(env: &Env<'_>, server: &Server, writes: u64, took: Duration) {
+    if !(server.is_provable && env.gate.settings.keys.upstream.proof) {
+        let took = server.resumed_at.map_or(took, |at| at.elapsed().min(took));
+        env.gate.check_duration(writes, took, env.peer.ip);
     }
 }
 

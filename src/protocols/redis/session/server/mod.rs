@@ -48,6 +48,10 @@ pub struct Server {
     pub answers: Vec<Vec<u8>>,
     /// When bytes of a reply came last, or a request was sent to a server that had nothing to do.
     pub heard_at: Option<Instant>,
+    /// When the gate last went on reading replies, after it had waited for the client.
+    pub resumed_at: Option<Instant>,
+    /// The end of this connection at the server would prove that its writes have settled.
+    pub is_provable: bool,
     /// When the socket took bytes last, or a request was put into an empty outbox.
     pub taken_at: Option<Instant>,
     /// Until then, a write that has its reply may still take effect.

@@ -1,0 +1,52 @@
+//! Tells the operator that the marks were empty when a gate began to serve. That is right at a first start, but it
+//! looks the same after a loss, and then old tokens pass.
+//!
+//! Each start with empty marks counts, so a start that fails uses nothing up. A memo keeps the time for later starts, and
+//! for the other gates.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::clock::wall_ms;
+use crate::config::Store;
+use crate::marks::ledger::{Ledger, Memo, Memos, StoreError};
+use crate::observe::{Metrics, record};
+
+/// The one entry of [`Memo::Start`].
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct EmptyStart {
+    at_ms: u64,
+}
+
+/// Call it before the first request. It blocks the thread.
+pub(super) fn note(
+    store: &Store,
+    ledger: &dyn Ledger,
+    memos: &Memos,
+    metrics: &Metrics,
+) -> Result<(), StoreError> {
+    // No promise rests on the memo, so a full disk or a damaged memo doesn't stop a start.
+    let start = if ledger.floors().is_empty() && ledger.scan("", None, 1)?.is_empty() {
+        warn(store);
+        let start = EmptyStart { at_ms: wall_ms() };
+        let _best_effort = memos.change(Memo::Start, |entries| *entries = vec![start]);
+        Some(start)
+    } else {
+        memos.read(Memo::Start).unwrap_or_default().pop()
+    };
+    if let Some(start) = start {
+        metrics.empty_start.set((start.at_ms / 1000).cast_signed());
+    }
+    Ok(())
+}
+
+fn warn(store: &Store) {
+    match store {
+        Store::File { path } => {
+            let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
+            tracing::warn!(folder = %folder.display(), "{}", record::NEW_STORE);
+        }
+        Store::Etcd(etcd) => tracing::warn!(prefix = etcd.prefix, "{}", record::NEW_STORE),
+        // The configuration has a warning.
+        Store::Memory => {}
+    }
+}
