@@ -42,6 +42,7 @@ mod set_mysql;
 mod set_postgres;
 mod set_random;
 mod slow_peers;
+mod slow_writes;
 mod tls;
 mod transactions;
 mod transactions_faults;

@@ -12,10 +12,10 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use super::backends::free_port;
-use super::failing_disk::failing_disk_library;
 use super::gate::{Conn, read_head, read_rest};
 use super::poll::{poll, wait_for_start};
 use super::ports::incoming;
+use super::preload::failing_disk_library;
 use super::processes::send_signal;
 
 /// Every wait ends after this time, so that a test that hangs fails. All steps of these tests are faster.

@@ -4,13 +4,13 @@
 pub mod admin;
 pub mod backends;
 pub mod etcd;
-pub mod failing_disk;
 pub mod failover;
 pub mod gate;
 pub mod locks;
 pub mod pages;
 pub mod poll;
 pub mod ports;
+pub mod preload;
 pub mod processes;
 pub mod programs;
 pub mod redis;

@@ -15,6 +15,7 @@ mod h2_shares;
 mod leases;
 mod limits;
 mod lock_names;
+mod long_requests;
 mod one_reading;
 mod open_sessions;
 mod policy;

@@ -2,7 +2,7 @@
 //! from its standard input. A small library, `tests/harness/failing_disk.c`, makes system calls of this
 //! process fail.
 
-use crate::harness::failing_disk::failing_disk_library;
+use crate::harness::preload::failing_disk_library;
 use crate::stores::ledger;
 use std::collections::BTreeMap;
 use std::fs;

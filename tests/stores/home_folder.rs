@@ -250,3 +250,29 @@ fn an_empty_store_is_told_with_its_whole_path_whatever_the_log_shows() {
         assert_eq!(machine.path("my home's/gate.log").exists(), log.contains("file"));
     }
 }
+
+#[test]
+fn the_moved_marks_of_init_are_noticed_from_any_folder() {
+    let gone = fast_folder();
+    let old_place = gone.path().join("old/fence.marks");
+    let machine = Machine::with(old_place.to_str().unwrap());
+    fill(&machine.path("fence.marks"), 34);
+    for (folder, file) in [
+        (".", "gate.yaml"),
+        ("a", "../gate.yaml"),
+        ("fence.marks", "../gate.yaml"),
+    ] {
+        for (verb, expected) in [("check", 0), ("serve", 2), ("store create", 2)] {
+            let (code, said) = machine.run(folder, &format!("fencegate {verb} -c {file}"));
+            assert_eq!(code, Some(expected), "{said}");
+            assert!(
+                said.contains("marks beside the configuration"),
+                "{verb} in {folder}: {said}"
+            );
+        }
+    }
+    assert!(!old_place.exists());
+    fill(&old_place, 33);
+    let (_, said) = machine.run(".", "fencegate check -c gate.yaml");
+    assert!(said.contains("there are marks both in"), "{said}");
+}

@@ -129,7 +129,7 @@ fn the_record_is_exact_again_when_there_is_room() {
 fn while_no_fsync_succeeds_only_the_resources_in_use_go_on() {
     let place = tempfile::tempdir().unwrap();
     let (folder, control) = (place.path().join("data"), place.path().join("control"));
-    let library = crate::harness::failing_disk::failing_disk_library();
+    let library = crate::harness::preload::failing_disk_library();
     let paths = [
         ("LD_PRELOAD", library),
         ("FENCEGATE_SHIM", &control),

@@ -55,19 +55,20 @@ pub fn sleep_until(moment: Instant) {
     std::thread::sleep(moment.saturating_duration_since(Instant::now()));
 }
 
+/// What the admin address answers below `/api/v1/`.
+pub fn api(gate: &Gate, path: &str) -> serde_json::Value {
+    let request = format!("GET /api/v1/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n");
+    Conn::open(gate.admin).send(request).reply().is(200, "").json()
+}
+
 /// All fences as the admin address shows them.
 pub fn fences(gate: &Gate) -> Vec<serde_json::Value> {
-    let json = Conn::open(gate.admin)
-        .send("GET /api/v1/fences HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
-        .reply()
-        .json();
-    json["fences"].as_array().unwrap().clone()
+    api(gate, "fences")["fences"].as_array().unwrap().clone()
 }
 
 /// The warnings about requests, as the admin address shows them.
 pub fn warnings(gate: &Gate) -> Vec<serde_json::Value> {
-    let request = "GET /api/v1/status HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n";
-    let status = Conn::open(gate.admin).send(request).reply().is(200, "").json();
+    let status = api(gate, "status");
     status["warnings"].as_array().cloned().unwrap_or_default()
 }
 

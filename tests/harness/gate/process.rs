@@ -31,7 +31,11 @@ pub fn rule_with(rule: &str, line: &str) -> String {
 pub struct Setup {
     /// What runs `serve`.
     pub program: PathBuf,
+    /// A command with its arguments, which runs the program.
+    pub wrapper: Vec<&'static str>,
+    pub version: u8,
     pub rules: String,
+    /// If it is empty, the key is left out.
     pub settle_after: String,
     /// The URL of the backend. `{host}` and `{port}` are replaced.
     pub url: String,
@@ -57,6 +61,8 @@ impl Default for Setup {
     fn default() -> Setup {
         Setup {
             program: program(),
+            wrapper: Vec::new(),
+            version: 1,
             rules: RULE.into(),
             settle_after: "2s".into(),
             url: "http://{host}:{port}".into(),
@@ -83,6 +89,11 @@ impl Setup {
 
     pub fn settle_after(mut self, settle_after: &str) -> Setup {
         self.settle_after = settle_after.into();
+        self
+    }
+
+    pub fn version(mut self, version: u8) -> Setup {
+        self.version = version;
         self
     }
 
@@ -131,9 +142,10 @@ impl Setup {
             lines.iter().map(|line| format!("{by}{line}\n")).collect()
         };
         format!(
-            "version: 1\nstore: {}\nadmin: {{ bind: \"127.0.0.1:{}\"{} }}\n\
-             {}listeners:\n  - name: store\n    bind: \"{}:{}\"\n    upstream:\n{}      settle_after: {}\n\
+            "version: {}\nstore: {}\nadmin: {{ bind: \"127.0.0.1:{}\"{} }}\n\
+             {}listeners:\n  - name: store\n    bind: \"{}:{}\"\n    upstream:\n{}{}\
              {}{}    rules:{}",
+            self.version,
             self.store,
             gate.admin,
             self.admin,
@@ -151,7 +163,10 @@ impl Setup {
                     .replace("{host}", &self.host)
                     .replace("{port}", &gate.backend.to_string()),
             },
-            self.settle_after,
+            match &*self.settle_after {
+                "" => String::new(),
+                time => format!("      settle_after: {time}\n"),
+            },
             indented(&self.upstream, "      "),
             indented(&self.listener, "    "),
             self.rules
@@ -245,6 +260,10 @@ impl Gate {
                 .arg(format!("--nofile={at_first}:{at_most}"))
                 .arg(&self.setup.program);
         }
+        if let [wrapper, arguments @ ..] = &self.setup.wrapper[..] {
+            command = tied_to_thread(wrapper);
+            command.args(arguments).arg(&self.setup.program);
+        }
         command
             .args(["serve", "-c"])
             .arg(&config)
@@ -287,6 +306,19 @@ impl Gate {
         command.output().unwrap()
     }
 
+    /// Runs a command with the gate's configuration, in its folder. Gives the exit code and all output.
+    pub fn command(&self, words: &str) -> (Option<i32>, String) {
+        std::fs::write(self.folder.path().join("fencegate.yaml"), self.setup.text(self)).unwrap();
+        let mut command = Command::new("timeout");
+        command.arg("60").arg(program()).args(words.split(' '));
+        command
+            .args(["-c", "fencegate.yaml"])
+            .current_dir(self.folder.path());
+        let output = command.output().unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (output.status.code(), said)
+    }
+
     /// The log since the last start.
     pub fn log(&self) -> String {
         self.run
@@ -310,7 +342,7 @@ impl Gate {
     }
 
     /// Sends SIGSTOP at a moment at which all threads wait. A gate that is frozen between its last comparison and its
-    /// last byte sends a late write, and no gate can avoid that (`docs/guarantees.md`).
+    /// last byte sends a late write, unless it has `version: 2`.
     #[track_caller]
     pub fn freeze_while_idle(&self) {
         super::wait_until("an idle gate", || {
