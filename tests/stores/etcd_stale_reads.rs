@@ -57,8 +57,43 @@ fn assert_stops_sending(active: &str) {
     assert_never_backwards(&stub.journal());
 }
 
+#[test]
+fn reads_from_before_an_acknowledged_write_are_not_taken_for_a_restore() {
+    for active in ["all", "one"] {
+        let (etcd, stub, member) = (Etcd::one(), Stub::start(), Arc::new(Member::default()));
+        let endpoint = member.listen(&etcd);
+        let setup = Setup {
+            store: format!("{{ kind: etcd, endpoints: [{endpoint:?}], active: {active}, owner_ttl: 60s }}"),
+            ..Setup::rules(RULE)
+        };
+        let gate = setup.settle_after("500ms").start(stub.port);
+        let passes = |token| gate.send(put("/orders/1", token)).status == 200;
+        let wait_for_looks = || {
+            let before = member.looks.load(Ordering::SeqCst);
+            wait_until("looks at the prefix", || {
+                member.looks.load(Ordering::SeqCst) > before + 1
+            });
+        };
+        wait_until("the old holder", || passes(33));
+        wait_for_looks();
+        member.has_stale_looks.store(true, Ordering::SeqCst);
+        wait_until("the new holder", || passes(34));
+        wait_for_looks();
+        // Now the member commits nothing either.
+        member.is_stale.store(true, Ordering::SeqCst);
+        wait_for_looks();
+        member.is_stale.store(false, Ordering::SeqCst);
+        member.has_stale_looks.store(false, Ordering::SeqCst);
+        wait_until("the next holder", || passes(35));
+        assert!(!gate.log().contains("store adopt"), "{}", gate.log());
+    }
+}
+
 #[derive(Default)]
 struct Member {
+    /// Only the reads of the prefix's identity and stamps are stale.
+    has_stale_looks: AtomicBool,
+    looks: AtomicUsize,
     is_stale: AtomicBool,
     /// The last answer to each request. A transaction that writes never comes twice.
     answers: Mutex<HashMap<(String, Bytes), Bytes>>,
@@ -112,7 +147,10 @@ impl Member {
 
     async fn answer(&self, head: Request<()>, question: Bytes, real: SendRequest<Bytes>) -> Option<Bytes> {
         let method = head.uri().path().rsplit('/').next()?.to_owned();
-        if self.is_stale.load(Ordering::SeqCst) {
+        let names = |key: &str| String::from_utf8_lossy(&question).contains(key);
+        let is_look = names("identity") && names("marker") && !names("format");
+        self.looks.fetch_add(usize::from(is_look), Ordering::SeqCst);
+        if self.is_stale.load(Ordering::SeqCst) || is_look && self.has_stale_looks.load(Ordering::SeqCst) {
             return self.answers.lock().unwrap().get(&(method, question)).cloned();
         }
         let (response, mut body) = real.ready().await.ok()?.send_request(head, false).ok()?;

@@ -12,6 +12,7 @@ mod etcd_health;
 mod etcd_leases;
 mod etcd_pages;
 mod etcd_recovery;
+mod etcd_restores;
 mod etcd_sessions;
 mod etcd_stale_reads;
 mod etcd_trouble;

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -66,7 +66,7 @@ pub struct Etcd {
 
 pub struct Member {
     pub client_port: u16,
-    peer_port: u16,
+    pub(super) peer_port: u16,
     name: String,
     child: Option<Child>,
 }
@@ -277,43 +277,6 @@ impl Etcd {
         Control::new(&self.endpoint(n), self.setup.tls.clone(), self.setup.user.clone())
     }
 
-    /// Saves a copy of the database to `file`.
-    pub fn snapshot(&self, file: &Path) {
-        let done = Command::new(binary("etcdctl"))
-            .env("ETCDCTL_API", "3")
-            .args(["--endpoints", &self.endpoint(0), "snapshot", "save"])
-            .arg(file)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status()
-            .unwrap();
-        assert!(done.success());
-    }
-
-    /// Kills the only member and starts it on this copy of its database. A different `token` makes it a
-    /// different cluster.
-    pub fn restore(&mut self, file: &Path, token: &str) {
-        self.kill(0);
-        let data = self.data(0);
-        std::fs::remove_dir_all(&data).unwrap();
-        let peer = format!("http://127.0.0.1:{}", self.members[0].peer_port);
-        let done = Command::new(binary("etcdctl"))
-            .env("ETCDCTL_API", "3")
-            .args(["snapshot", "restore", "--skip-hash-check"])
-            .arg(file)
-            .args(["--name", "m0", "--initial-advertise-peer-urls", &peer])
-            .args(["--initial-cluster", &format!("m0={peer}")])
-            .args(["--initial-cluster-token", token, "--data-dir"])
-            .arg(&data)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .status()
-            .unwrap();
-        assert!(done.success());
-        self.run(0);
-        self.wait_until_ready();
-    }
-
     /// The number of the member that is the leader now.
     pub fn leader(&self) -> usize {
         wait_for("a leader", || {
@@ -473,7 +436,7 @@ impl Control {
 }
 
 /// The installed program, or the same program beside the etcd that `FENCEGATE_ETCD` names.
-fn binary(name: &str) -> PathBuf {
+pub(super) fn binary(name: &str) -> PathBuf {
     match std::env::var_os("FENCEGATE_ETCD") {
         Some(etcd) => Path::new(&etcd).with_file_name(name),
         None => PathBuf::from(installed(name)),

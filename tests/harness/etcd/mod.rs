@@ -6,6 +6,7 @@ pub mod instance;
 pub mod member;
 mod peers;
 mod slow_logins;
+mod snapshots;
 mod users;
 
 use std::time::Duration;

@@ -156,10 +156,9 @@ pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, Open
         let now = wall_ms();
         let before = seen.identity.as_ref().map(|identity| identity.value.clone());
         let from = before.as_ref().map(|identity| identity.cluster.clone());
-        let adopted = match before {
-            Some(identity) => identity.adopted(seen.origin.cluster, now),
-            None => IdentityValue::new(seen.origin.cluster, now),
-        };
+        // Running gates know an adoption by its `earlier`, so a prefix without an identity gets one first.
+        let before = before.unwrap_or_else(|| IdentityValue::new(seen.origin.cluster, now));
+        let adopted = before.adopted(seen.origin.cluster, now);
         let unclean = settled_in(found.unwrap_or_default().settle_after.max(settle_after));
         // The copy doesn't show what the last owner of the lost history has said, so its lease counts.
         let owner_ttl = marker.value.owner_ttl().unwrap_or_default();

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use etcd_client::{
-    Client, DeleteResponse, GetOptions, GetResponse, KeyValue, LeaseGrantResponse, ResponseHeader, Txn,
-    TxnOpResponse, TxnResponse,
+    Client, Compare, DeleteResponse, GetOptions, GetResponse, KeyValue, LeaseGrantResponse, ResponseHeader,
+    Txn, TxnOp, TxnOpResponse, TxnResponse,
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -18,8 +18,10 @@ use super::failure::Failure;
 use super::history::{History, Origin};
 use super::member::Member;
 use super::settings::{DEADLINE, Settings};
+use super::stamps::{Stamp, Stamps};
 use super::values::Keys;
 use crate::base::cold::CollectCold;
+use crate::locks::random_id;
 use crate::net::erased::{Erased, Question, erase};
 
 /// All members, and the keys that this instance uses there.
@@ -30,8 +32,18 @@ pub(super) struct Cluster {
     /// The member that is asked first.
     preferred: watch::Sender<usize>,
     pub(super) history: Mutex<History>,
+    /// The key of this process's stamps.
+    stamp_key: Vec<u8>,
     /// Why the last request had no answer, if it had none.
     trouble: Mutex<Option<String>>,
+}
+
+/// The parts of a transaction for [`Cluster::write`], which adds one operation to each part's end.
+#[derive(Clone, Default)]
+pub(super) struct Parts {
+    pub(super) when: Vec<Compare>,
+    pub(super) then: Vec<TxnOp>,
+    pub(super) otherwise: Vec<TxnOp>,
 }
 
 /// An answer with a header, which says where it comes from.
@@ -93,8 +105,10 @@ impl Cluster {
             .endpoints
             .iter()
             .map(|endpoint| Member::new(endpoint, &settings));
+        let keys = Keys::below(&settings.prefix);
         Cluster {
-            keys: Keys::below(&settings.prefix),
+            stamp_key: keys.stamp(&random_id()).into_bytes(),
+            keys,
             members: members.collect_cold(),
             preferred: watch::Sender::new(0),
             history: Mutex::default(),
@@ -150,6 +164,39 @@ impl Cluster {
     pub(super) async fn transact(&self, transaction: &Txn) -> Result<TxnResponse, Failure> {
         self.ask(async |mut client| client.txn(transaction.clone()).await)
             .await
+    }
+
+    /// Sends a transaction whose loss must be noticed. It demands the newest known [stamp](super::stamps), and makes the
+    /// next one. If that stamp was deleted as surplus, the transaction is refused once, although `when` holds.
+    pub(super) async fn write(&self, mut parts: Parts) -> Result<TxnResponse, Failure> {
+        let key = self.stamp_key.clone();
+        parts.then.push(TxnOp::put(key.clone(), "", None));
+        let answer = self.demanding_stamp(parts).await?;
+        if answer.succeeded() {
+            let revision = answer.origin()?.revision;
+            self.history.lock().note_stamp(Some(Stamp { key, revision }));
+        }
+        Ok(answer)
+    }
+
+    /// The same, but it makes no stamp. This is for a transaction that only reads or compares marks.
+    pub(super) async fn demanding_stamp(&self, mut parts: Parts) -> Result<TxnResponse, Failure> {
+        let known = self.history.lock().stamp().cloned();
+        parts.when.extend(known.as_ref().map(Stamp::is_there));
+        parts.otherwise.push(Stamps::reading(&self.keys));
+        let transaction = Txn::new()
+            .when(parts.when)
+            .and_then(parts.then)
+            .or_else(parts.otherwise);
+        let answer = self.transact(&transaction).await?;
+        if !answer.succeeded() {
+            let stamps = Stamps::read(&ranges_read(&answer).last().unwrap_or_default());
+            stamps
+                .follow(known.as_ref())
+                .map_err(|undone| Failure::Foreign(undone.to_string()))?;
+            self.history.lock().note_stamp(stamps.newest());
+        }
+        Ok(answer)
     }
 
     pub(super) async fn grant(&self, seconds: i64) -> Result<LeaseGrantResponse, Failure> {

@@ -26,7 +26,7 @@ pub(super) enum Failure {
     Busy,
     /// The transaction has more operations than the server takes.
     #[error(
-        "etcd takes too few operations in one transaction; --max-txn-ops must be 4 at least, and 128 with store.active: all"
+        "etcd takes too few operations in one transaction; --max-txn-ops must be 5 at least, and 128 with store.active: all"
     )]
     TooManyOperations,
     /// The request has more bytes than the server takes.

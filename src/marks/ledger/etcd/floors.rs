@@ -9,7 +9,7 @@ use std::sync::Arc;
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp};
 
 use super::OpenError;
-use super::cluster::{Cluster, keys_read};
+use super::cluster::{Cluster, Parts, keys_read};
 use super::pages::ReadError;
 use super::values::{self, FORMAT_FLOORS, IdentityValue, Keys};
 use crate::base::{Token, TokenFormat};
@@ -111,7 +111,7 @@ impl HeldFloors {
     }
 
     /// The transaction for a step. If it is refused, it reads the keys that it has compared.
-    pub(super) fn transaction(&self, keys: &Keys, tenure: Revision, step: &Step<'_>) -> Txn {
+    pub(super) fn transaction(&self, keys: &Keys, tenure: Revision, step: &Step<'_>) -> Parts {
         let (mut when, mut otherwise) = self.guards(keys, tenure);
         let mut then = self.writes(keys, step.floors);
         for (name, revision) in step.marks {
@@ -132,6 +132,10 @@ impl HeldFloors {
             then.push(TxnOp::put(keys.audit(sequence), record, None));
             otherwise.push(TxnOp::get(keys.audit(sequence), None));
         }
-        Txn::new().when(when).and_then(then).or_else(otherwise)
+        Parts {
+            when,
+            then,
+            otherwise,
+        }
     }
 }

@@ -5,9 +5,10 @@
 //! No program can tell which marks are missing. So this instance ignores such an etcd until an operator has
 //! adopted it.
 //!
-//! A restore that keeps the cluster id shows only in its lower revision. So only a running instance notices it,
-//! and none does after a restore with `--bump-revision`.
+//! A restore that keeps the cluster id shows only in a lower revision, or in the [stamps](super::stamps). So only a
+//! running instance notices it.
 
+use super::stamps::Stamp;
 use super::values::{IdentityValue, shown_cluster};
 
 /// The cluster that has answered, and its revision.
@@ -17,11 +18,20 @@ pub(super) struct Origin {
     pub(super) revision: i64,
 }
 
+impl Origin {
+    /// Whether this is the known cluster at a lower revision.
+    pub(super) fn is_behind(self, known: Option<Origin>) -> bool {
+        known.is_some_and(|known| known.cluster == self.cluster && known.revision > self.revision)
+    }
+}
+
 /// What is known of the history.
 #[derive(Clone, Default, Debug)]
 pub(super) struct History {
     latest: Option<Origin>,
     identity: Option<IdentityValue>,
+    /// The newest known stamp. It is never newer than `latest`, so an answer that is allowed must have it.
+    stamp: Option<Stamp>,
     /// The known cluster has answered with a lower revision than before. Its revision may grow past the known
     /// one again, and marks are missing all the same.
     went_back: bool,
@@ -70,8 +80,27 @@ impl History {
         });
     }
 
-    /// Judges the identity that came with `answer`. `allowed` is the result of [`History::allows`] for that
-    /// answer.
+    /// The newest known stamp. Ask for it before a request is sent.
+    pub(super) fn stamp(&self) -> Option<&Stamp> {
+        self.stamp.as_ref()
+    }
+
+    /// Takes note of a stamp of this history, after [`History::note`] for its answer.
+    pub(super) fn note_stamp(&mut self, stamp: Option<Stamp>) {
+        let both = self.stamp.take().into_iter().chain(stamp);
+        self.stamp = both.max_by_key(|stamp| stamp.revision);
+    }
+
+    /// Whether this is the known prefix in the known cluster, as it is now or as it was before an adoption.
+    pub(super) fn has_had(&self, found: &IdentityValue) -> bool {
+        self.identity.as_ref().is_some_and(|known| {
+            known.cluster == found.cluster
+                && (known.adoption == found.adoption || known.earlier.contains(&found.adoption))
+        })
+    }
+
+    /// Judges the identity that came with `answer`. `allowed` says whether that answer's revision and stamps
+    /// fit this history.
     pub(super) fn trust(
         &self,
         allowed: Result<(), String>,
@@ -85,6 +114,11 @@ impl History {
                         .to_owned(),
                 );
             }
+            (_, Some(found)) if found.is_disowned() => {
+                return Trust::Untrusted(
+                    "a gate has found that writes are missing: an older copy was restored, or keys were deleted".to_owned(),
+                );
+            }
             (_, Some(found)) if found.cluster != shown_cluster(answer.cluster) => {
                 return Trust::Untrusted(format!(
                     "the prefix belongs to cluster {}, and cluster {} answers: a copy was restored",
@@ -94,6 +128,11 @@ impl History {
             }
             (Some(known), Some(found)) if known.earlier.contains(&found.adoption) => {
                 return Trust::Untrusted("the prefix is an older copy of the known one".to_owned());
+            }
+            (Some(known), Some(found)) if known.adoption != found.adoption && found.earlier.is_empty() => {
+                return Trust::Untrusted(
+                    "the keys of the prefix were gone, and another instance has begun it again".to_owned(),
+                );
             }
             (Some(known), Some(found)) if known.adoption != found.adoption => return Trust::Adopted,
             (Some(_) | None, Some(_)) | (None, None) => {}
@@ -111,8 +150,12 @@ impl History {
 
     /// No member answers from the known history; the last answer was this one.
     pub(super) fn distrust(&mut self, answer: Origin) {
-        let back = |known: Origin| known.cluster == answer.cluster && known.revision > answer.revision;
-        self.went_back |= self.latest.is_some_and(back);
+        self.went_back |= answer.is_behind(self.latest);
+    }
+
+    /// An answer that was allowed has shown a key at a lower revision than before.
+    pub(super) fn note_undone(&mut self) {
+        self.went_back = true;
     }
 
     /// Begins a new history here, because an operator has adopted the prefix.

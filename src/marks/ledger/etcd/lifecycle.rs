@@ -14,6 +14,7 @@ use super::all::{self, CrewState, EnterError, Entered, Service};
 use super::cluster::Cluster;
 use super::jobs::{Job, WriterExit};
 use super::leases::Leases;
+use super::lookout::until_untrusted;
 use super::one::election::{Won, stand};
 use super::one::marker::MarkerWriter;
 use super::one::sessions;
@@ -91,7 +92,7 @@ impl Lifecycle {
                 self.note_distrust(Some(why));
                 return Next::Wait(failing.next());
             }
-            Err(LookError::Unreachable) => {
+            Err(LookError::Unreachable(_)) => {
                 self.status.lock().owner = None;
                 return Next::Wait(failing.next());
             }
@@ -222,6 +223,7 @@ impl Lifecycle {
         let tell = |turn| self.turn(&announced, turn);
         let written = tokio::select! {
             written = service.run(&mut queue, &tell) => Some(written),
+            reason = tenure.lost_by(Box::pin(until_untrusted(&self.cluster))) => Some(WriterExit::Over(reason)),
             () = stopped(&mut stop) => None,
         };
         let goes_on = written.is_some_and(|written| self.conclude(written, &tenure, true, queue));
@@ -307,7 +309,13 @@ impl Lifecycle {
             tenure: &tenure,
             too_slow: &self.too_slow,
         };
-        let mut renewing = std::pin::pin!(renewal.run(won.validity, &tell));
+        let mut renewing = Box::pin(async {
+            // Either one ends the tenure, so nothing of the other one is needed.
+            tokio::select! {
+                reason = renewal.run(won.validity, &tell) => reason,
+                reason = Box::pin(until_untrusted(&self.cluster)) => reason,
+            }
+        });
         let mut stop = self.stop.clone();
         let marker = MarkerWriter {
             cluster: &self.cluster,

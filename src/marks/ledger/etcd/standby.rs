@@ -1,13 +1,16 @@
-//! What an instance reads of the prefix before it serves: the owner, the marker and the identity.
+//! What an instance reads of the prefix before it serves: the owner, the marker, the identity and the stamps.
+//!
+//! Here an instance decides whether it trusts etcd. If it finds an older copy, it tells the other instances.
 
 use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp, TxnResponse};
 
 use super::OpenError;
-use super::cluster::{Answer, Cluster, keys_read};
+use super::cluster::{Answer, Cluster, ranges_read};
+use super::failure::Failure;
 use super::history::{History, Origin, Trust};
 use super::settings::DEADLINE;
+use super::stamps::Stamps;
 use super::values::{self, DecodeError, IdentityValue, Keys, MarkerValue, OwnerValue};
-use crate::base::cold::CollectCold;
 
 /// Everything below the prefix except the marks, the floors and the audit trail.
 #[derive(Clone, Debug)]
@@ -19,6 +22,7 @@ pub(super) struct Seen {
     pub(super) lease: Option<i64>,
     pub(super) marker: Option<AtRevision<MarkerValue>>,
     pub(super) identity: Option<AtRevision<IdentityValue>>,
+    pub(super) stamps: Stamps,
 }
 
 impl Seen {
@@ -42,7 +46,7 @@ pub(super) struct AtRevision<T> {
 pub(super) enum LookError {
     /// No member answers.
     #[error("no member of etcd answers")]
-    Unreachable,
+    Unreachable(#[from] Failure),
     /// Only members with another history answer.
     #[error("{0}")]
     Untrusted(String),
@@ -51,87 +55,133 @@ pub(super) enum LookError {
     Fatal(#[from] OpenError),
 }
 
-/// The transaction that reads what [`Seen`] holds.
-fn reading(keys: &Keys) -> Txn {
-    Txn::new().and_then([keys.owner(), keys.marker(), keys.identity()].map(|key| TxnOp::get(key, None)))
+/// The keys of [`Seen`] as a member has sent them.
+struct Reading {
+    origin: Origin,
+    owner: Option<KeyValue>,
+    marker: Option<KeyValue>,
+    identity: Option<KeyValue>,
+    stamps: Stamps,
+}
+
+impl Reading {
+    fn request(keys: &Keys) -> Txn {
+        let [owner, marker, identity] =
+            [keys.owner(), keys.marker(), keys.identity()].map(|key| TxnOp::get(key, None));
+        Txn::new().and_then([owner, marker, identity, Stamps::reading(keys)])
+    }
+
+    fn of(answer: &TxnResponse) -> Result<Reading, Failure> {
+        let found: Vec<Vec<KeyValue>> = ranges_read(answer).collect();
+        let strange = |_| Failure::Unreachable("an answer that doesn't fit the request".to_owned());
+        let [mut owner, mut marker, mut identity, stamps] = found.try_into().map_err(strange)?;
+        Ok(Reading {
+            origin: answer.origin()?,
+            owner: owner.pop(),
+            marker: marker.pop(),
+            identity: identity.pop(),
+            stamps: Stamps::read(&stamps),
+        })
+    }
+
+    fn identity(&self) -> Result<Option<AtRevision<IdentityValue>>, OpenError> {
+        value_of(self.identity.clone(), values::read_identity)
+    }
+
+    fn decode(self) -> Result<Seen, OpenError> {
+        Ok(Seen {
+            origin: self.origin,
+            identity: self.identity()?,
+            lease: self.owner.as_ref().map(KeyValue::lease),
+            owner: self.owner.as_ref().map(who),
+            marker: value_of(self.marker, values::read_marker)?,
+            stamps: self.stamps,
+        })
+    }
 }
 
 /// Looks at the prefix, whatever its history is. Only an operator may ask for that.
 pub(super) async fn look_once(cluster: &Cluster) -> Result<Seen, OpenError> {
-    let answer = cluster.transact(&reading(&cluster.keys)).await?;
-    let mut found = keys_read(&answer);
-    let mut next = || found.next().flatten();
-    let owner = next();
-    Ok(Seen {
-        origin: answer.origin()?,
-        lease: owner.as_ref().map(KeyValue::lease),
-        owner: owner.map(|kv| who(&kv)),
-        marker: value_of(next(), values::read_marker)?,
-        identity: value_of(next(), values::read_identity)?,
-    })
+    let answer = cluster.transact(&Reading::request(&cluster.keys)).await?;
+    Reading::of(&answer)?.decode()
 }
 
 /// Looks at the prefix. Answers count only if they are of the known history, or of one that an operator has
-/// adopted.
+/// adopted. Two looks must not overlap: one could accept an adoption, and the other judge it by the old history.
 pub(super) async fn look(cluster: &Cluster) -> Result<Seen, LookError> {
-    let read = reading(&cluster.keys);
-    let (mut unreachable, mut untrusted) = (None, None);
     let first = cluster.preferred();
+    let looked = look_quietly(cluster).await;
+    if let Err(LookError::Unreachable(failure)) = &looked {
+        cluster.unanswered(failure);
+    }
+    let (at, seen) = looked?;
+    cluster.prefer(first, at);
+    cluster.answered(at);
+    Ok(seen)
+}
+
+/// The same, but it changes neither the preferred member nor the status. It also gives the member that has answered.
+pub(super) async fn look_quietly(cluster: &Cluster) -> Result<(usize, Seen), LookError> {
+    let (mut unreachable, mut untrusted) = (None, None);
     for at in cluster.order() {
-        let before = cluster.history.lock().latest();
-        let answer = cluster
-            .on(at, DEADLINE, async |mut client| client.txn(read.clone()).await)
-            .await;
-        let answer = match answer {
-            Ok(answer) => answer,
+        let before = cluster.history.lock().clone();
+        let reading = match read_at(cluster, at).await {
+            Ok(reading) => reading,
             Err(failure) => {
                 unreachable = Some(failure);
                 continue;
             }
         };
-        let origin = answer.origin().map_err(|_| LookError::Unreachable)?;
-        match judge(cluster, before, origin, &answer) {
-            Ok(seen) => {
-                cluster.prefer(first, at);
-                cluster.answered(at);
-                return Ok(seen);
-            }
-            Err(LookError::Untrusted(why)) => {
-                cluster.is_foreign(at, &why);
-                untrusted = Some((why, origin));
-            }
-            Err(unseen) => return Err(unseen),
+        let Trust::Untrusted(why) = judge(cluster, &before, &reading)? else {
+            return Ok((at, reading.decode()?));
+        };
+        if reading.origin.is_behind(before.latest()) && !has_gone_back(cluster, at).await {
+            let endpoint = &cluster.settings.endpoints[at];
+            unreachable = Some(Failure::Unreachable(format!(
+                "{endpoint}: it answers from an old state"
+            )));
+            continue;
         }
+        cluster.is_foreign(at, &why);
+        disown_older_copy(cluster, at, &before, &reading).await;
+        untrusted = Some((why, reading.origin));
     }
     if let Some((why, origin)) = untrusted {
         cluster.history.lock().distrust(origin);
         return Err(LookError::Untrusted(why));
     }
-    cluster.unanswered(&unreachable.expect("there is an endpoint: Settings::check"));
-    Err(LookError::Unreachable)
+    Err(unreachable.expect("there is an endpoint: Settings::check").into())
 }
 
-fn judge(
-    cluster: &Cluster,
-    before: Option<Origin>,
-    origin: Origin,
-    answer: &TxnResponse,
-) -> Result<Seen, LookError> {
-    let allowed = History::allows(before, origin);
-    let found: Vec<Option<KeyValue>> = keys_read(answer).collect_cold();
-    let [owner, marker, identity] = found.try_into().map_err(|_| LookError::Unreachable)?;
-    let identity: Option<AtRevision<IdentityValue>> = match value_of(identity, values::read_identity) {
+async fn read_at(cluster: &Cluster, at: usize) -> Result<Reading, Failure> {
+    Reading::of(&transact_at(cluster, at, Reading::request(&cluster.keys)).await?)
+}
+
+/// Asks one member, whatever its history is.
+async fn transact_at(cluster: &Cluster, at: usize, transaction: Txn) -> Result<TxnResponse, Failure> {
+    cluster
+        .on(at, DEADLINE, async |mut client| {
+            client.txn(transaction.clone()).await
+        })
+        .await
+}
+
+/// Judges a reading by what was known `before` its request. If it is trusted, the history takes note of it.
+fn judge(cluster: &Cluster, before: &History, reading: &Reading) -> Result<Trust, OpenError> {
+    let origin = reading.origin;
+    let has_stamp = reading.stamps.follow(before.stamp());
+    let allowed =
+        History::allows(before.latest(), origin).and(has_stamp.map_err(|undone| undone.to_string()));
+    let identity = match reading.identity() {
         Err(_) if allowed.is_err() => {
-            return Err(LookError::Untrusted(
-                "the prefix's identity can't be read".to_owned(),
-            ));
+            return Ok(Trust::Untrusted("the prefix's identity can't be read".to_owned()));
         }
-        identity => identity?,
+        identity => identity?.map(|identity| identity.value),
     };
-    let identity_value = identity.as_ref().map(|identity| &identity.value);
     let mut history = cluster.history.lock();
-    match history.trust(allowed, origin, identity_value) {
-        Trust::Untrusted(why) => return Err(LookError::Untrusted(why)),
+    let trust = history.trust(allowed, origin, identity.as_ref());
+    match trust {
+        Trust::Untrusted(_) => return Ok(trust),
         Trust::Adopted => {
             tracing::warn!(
                 cluster = values::shown_cluster(origin.cluster),
@@ -142,17 +192,33 @@ fn judge(
         }
         Trust::Known => history.note(origin),
     }
-    if let Some(value) = identity_value {
-        history.belongs_to(value);
+    if let Some(identity) = &identity {
+        history.belongs_to(identity);
+        history.note_stamp(reading.stamps.newest());
     }
-    drop(history);
-    Ok(Seen {
-        origin,
-        lease: owner.as_ref().map(KeyValue::lease),
-        owner: owner.map(|kv| who(&kv)),
-        marker: value_of(marker, values::read_marker)?,
-        identity,
-    })
+    Ok(trust)
+}
+
+/// Tells a restore from a stale read. Both have a lower revision, but a request through etcd's log is never stale.
+async fn has_gone_back(cluster: &Cluster, at: usize) -> bool {
+    matches!(cluster.catch_up_at(at, DEADLINE).await, Err(Failure::Foreign(_)))
+}
+
+/// If this is the known prefix without the known stamp, notes that in its identity. Otherwise gates that never saw the
+/// stamp would serve, and so would this one after a restart. If the write fails, the next look repeats it.
+async fn disown_older_copy(cluster: &Cluster, at: usize, before: &History, reading: &Reading) {
+    if let Ok(Some(identity)) = reading.identity()
+        && identity.value.cluster == values::shown_cluster(reading.origin.cluster)
+        && before.has_had(&identity.value)
+        && reading.stamps.follow(before.stamp()).is_err()
+    {
+        let key = cluster.keys.identity();
+        let is_unadopted = Txn::new().when([unchanged(key.clone(), Some(&identity))]);
+        let write = TxnOp::put(key, values::json(&identity.value.disowned()), None);
+        if let Err(failure) = transact_at(cluster, at, is_unadopted.and_then([write])).await {
+            tracing::debug!(%failure, "the restore could not be noted in etcd");
+        }
+    }
 }
 
 fn value_of<T>(

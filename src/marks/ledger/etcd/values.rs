@@ -73,6 +73,11 @@ impl Keys {
         format!("{}session:", self.prefix)
     }
 
+    /// The stamp of the process `id`.
+    pub(super) fn stamp(&self, id: &str) -> String {
+        format!("{}stamp:{id}", self.prefix)
+    }
+
     /// The mark of the resource `name`. With the beginning of a name, this is where the keys of such names
     /// begin.
     pub fn mark(&self, name: &str) -> String {
@@ -191,6 +196,16 @@ impl IdentityValue {
             earlier: Vec::new(),
             at_ms,
         }
+    }
+
+    /// The same prefix, belonging to no cluster. Gates of all versions refuse it until it is adopted.
+    pub(super) fn disowned(self) -> IdentityValue {
+        let cluster = shown_cluster(0);
+        IdentityValue { cluster, ..self }
+    }
+
+    pub(super) fn is_disowned(&self) -> bool {
+        self.cluster == shown_cluster(0)
     }
 
     /// The same prefix, adopted in `cluster`.

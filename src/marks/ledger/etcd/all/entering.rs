@@ -20,7 +20,7 @@ use crate::decide::crew::GateId;
 use crate::decide::owner::{Marker, Overlap, Revision, Validity};
 use crate::marks::ledger::Floors;
 use crate::marks::ledger::etcd::OpenError;
-use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read, ranges_read};
+use crate::marks::ledger::etcd::cluster::{Answer, Cluster, Parts, keys_read, ranges_read};
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::HeldFloors;
 use crate::marks::ledger::etcd::leases::{Leases, revoke};
@@ -151,18 +151,19 @@ pub(in crate::marks::ledger::etcd) async fn enter(
     if converts {
         writes.extend(conversion(cluster, seen, leases, id));
     }
-    let entry = Txn::new()
-        .when([
+    let entry = Parts {
+        when: vec![
             revision_is(keys.owner(), 0),
             revision_is(keys.of_gate(GATE, id), 0),
             unchanged(keys.marker(), seen.marker.as_ref()),
             unchanged(keys.identity(), seen.identity.as_ref()),
             none_newer(keys.at(ABOUT), compared_at),
-        ])
-        .and_then(writes)
-        .or_else([TxnOp::get(keys.of_gate(TURN, id), None)]);
+        ],
+        then: writes,
+        otherwise: vec![TxnOp::get(keys.of_gate(TURN, id), None)],
+    };
     let validity = Validity::granted(boot_now(), settings.owner_ttl);
-    let answer = cluster.transact(&entry).await?;
+    let answer = cluster.write(entry).await?;
     // The first copy of the transaction may have landed without an answer.
     let revision = match keys_read(&answer).next() {
         None => answer.origin()?.revision,

@@ -25,7 +25,6 @@ use crate::marks::ledger::etcd::cluster::Answer;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::leases::keep_alive;
 use crate::marks::ledger::etcd::route::Route;
-use crate::marks::ledger::etcd::standby::{LookError, look};
 use crate::marks::ledger::etcd::tenure::{Lease, Missed, Watch};
 
 /// Runs until the membership is over, and gives the reason.
@@ -57,9 +56,7 @@ pub(super) async fn run(member: &Membership, validity: Validity, tell: &dyn Fn(T
                 if boot_now() > watch.validity.until() {
                     member.cluster.unanswered(&failure);
                 }
-                if let Some(reason) = watch.while_looking(heartbeat.recover(&failure)).await {
-                    return reason;
-                }
+                watch.while_looking(heartbeat.recover()).await;
             }
         }
     }
@@ -228,18 +225,11 @@ impl<'m> Heartbeat<'m> {
         Ok(())
     }
 
-    /// Turns to the next member of etcd. Gives a reason if the membership can't go on with any.
-    async fn recover(&mut self, failure: &Failure) -> Option<String> {
+    /// Turns to the next member of etcd.
+    async fn recover(&mut self) {
         self.route.skip();
         (self.streams, self.next_listing) = (None, Instant::now());
-        if matches!(failure, Failure::Foreign(_))
-            && let Err(unseen @ (LookError::Untrusted(_) | LookError::Fatal(_))) =
-                look(&self.member.cluster).await
-        {
-            return Some(unseen.to_string());
-        }
         sleep(self.pause.next()).await;
-        None
     }
 }
 

@@ -15,7 +15,7 @@ use crate::base::pause::Pause;
 use crate::decide::crew::{Act, Level, Test, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::Wait;
-use crate::marks::ledger::etcd::cluster::{Answer, keys_read};
+use crate::marks::ledger::etcd::cluster::{Answer, Parts, keys_read};
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::HeldFloors;
 use crate::marks::ledger::etcd::pages::{ReadError, next_audit};
@@ -52,13 +52,20 @@ pub(super) async fn lift(
     let mut subject = Subject::from_outside(&member.cluster.keys, name);
     let (mut acts, mut lifted) = (Vec::new(), None);
     for _ in 0..ROUNDS_MAX {
-        let answer = member
-            .cluster
-            .transact(&Txn::new().and_then([subject.operation(&acts)]))
-            .await?;
+        let parts = Parts {
+            then: vec![subject.operation(&acts)],
+            ..Parts::default()
+        };
+        let answer = match acts.is_empty() {
+            true => member.cluster.demanding_stamp(parts).await?,
+            false => member.cluster.write(parts).await?,
+        };
+        if !answer.succeeded() {
+            continue;
+        }
         let (_, view) = subject.read(
             &acts,
-            answer.op_responses().pop(),
+            answer.op_responses().into_iter().next(),
             Revision(answer.origin()?.revision),
         )?;
         let at = |revision: Option<Revision>| revision.unwrap_or_default();
@@ -139,17 +146,15 @@ pub(super) async fn reset_floor(member: &Membership, change: &FloorChange) -> Re
         let mut writes = held.writes(keys, &held.floors.after(change));
         writes.push(TxnOp::put(keys.at(FLOORS), EMPTY, None));
         writes.push(TxnOp::put(audit.clone(), entry.clone(), None));
-        let transaction = Txn::new()
-            .when([
+        let parts = Parts {
+            when: vec![
                 revision_is(keys.floors(), held.revision.0),
                 revision_is(audit.clone(), 0),
-            ])
-            .and_then(writes)
-            .or_else([TxnOp::get(audit, None)]);
-        let answer = cluster
-            .transact(&transaction)
-            .await
-            .map_err(|failure| failure.told())?;
+            ],
+            then: writes,
+            otherwise: vec![TxnOp::get(audit, None)],
+        };
+        let answer = cluster.write(parts).await.map_err(|failure| failure.told())?;
         if answer.succeeded()
             || keys_read(&answer)
                 .next()

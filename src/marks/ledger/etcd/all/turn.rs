@@ -3,11 +3,12 @@
 //! Each transaction compares the key's revision, and writes the key. So one that was given up lands before the
 //! next one, or never. Whoever retires the gate deletes the key, and then none lands any more.
 
-use etcd_client::{Txn, TxnOp, TxnOpResponse};
+use etcd_client::{TxnOp, TxnOpResponse};
 
 use super::values::revision_is;
-use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read};
+use crate::marks::ledger::etcd::cluster::{Answer, Cluster, Parts, keys_read};
 use crate::marks::ledger::etcd::failure::Failure;
+use crate::marks::ledger::etcd::stamps::Undone;
 
 pub(super) struct Turn {
     key: String,
@@ -18,7 +19,7 @@ pub(super) struct Turn {
 
 /// Why a transaction has no answers.
 pub(super) enum Missed {
-    /// It had no effect, because an earlier one has landed after all.
+    /// It had no effect, because an earlier one has landed after all, or because its stamp was surplus.
     Overtaken,
     /// It had no effect, because the gate is retired.
     Retired,
@@ -72,22 +73,37 @@ impl Turn {
         operations: Vec<TxnOp>,
         writes: bool,
     ) -> Result<Answers, Missed> {
-        let transaction = Txn::new()
-            .when([revision_is(self.key.clone(), self.revision)])
-            .and_then(operations)
-            .or_else([TxnOp::get(self.key.clone(), None)]);
+        let parts = Parts {
+            when: vec![revision_is(self.key.clone(), self.revision)],
+            then: operations,
+            otherwise: vec![TxnOp::get(self.key.clone(), None)],
+        };
         self.is_unsure |= writes;
-        let answer = cluster.transact(&transaction).await.map_err(Missed::Failure)?;
+        let answer = match writes {
+            true => cluster.write(parts).await,
+            false => cluster.demanding_stamp(parts).await,
+        };
+        let answer = answer.map_err(Missed::Failure)?;
         let revision = answer.origin().map_err(Missed::Failure)?.revision;
-        self.is_unsure = false;
         if answer.succeeded() {
+            self.is_unsure = false;
             return Ok((answer.op_responses().into_iter(), revision));
         }
-        self.revision = keys_read(&answer)
+        let found = keys_read(&answer)
             .next()
             .flatten()
             .ok_or(Missed::Retired)?
             .mod_revision();
+        if found < self.revision {
+            cluster.history.lock().note_undone();
+            let undone = Undone {
+                revision: self.revision,
+            };
+            return Err(Missed::Failure(Failure::Foreign(undone.to_string())));
+        }
+        // While the key is unchanged, an earlier transaction can still land.
+        self.is_unsure &= found == self.revision;
+        self.revision = found;
         Err(Missed::Overtaken)
     }
 }

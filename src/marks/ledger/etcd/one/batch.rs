@@ -4,12 +4,13 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{BuildHasher, Hasher, RandomState};
 
-use etcd_client::{Compare, CompareOp, KeyValue, Txn, TxnOp};
+use etcd_client::{Compare, CompareOp, KeyValue, TxnOp};
 use siphasher::sip128::{Hasher128, SipHasher13};
 
 use crate::decide::owner::{Attempt, Revision, StoredMark};
 use crate::marks::ledger::Change;
 use crate::marks::ledger::etcd::OpenError;
+use crate::marks::ledger::etcd::cluster::Parts;
 use crate::marks::ledger::etcd::jobs::Pending;
 use crate::marks::ledger::etcd::values::{self, Keys};
 
@@ -31,9 +32,9 @@ pub(super) struct Bounds {
 }
 
 impl Bounds {
-    /// By default, etcd takes 128 operations and 1.5 MiB. Two comparisons are for the owner and the floors.
+    /// By default, etcd takes 128 operations and 1.5 MiB. Three comparisons are for the owner, the floors and the stamp.
     pub(super) const USUAL: Bounds = Bounds {
-        count: 126,
+        count: 125,
         bytes: 1024 * 1024,
     };
 
@@ -125,7 +126,7 @@ impl Marks {
         guards: (Vec<Compare>, Vec<TxnOp>),
         batch: &[Pending],
         mut audit: u64,
-    ) -> Txn {
+    ) -> Parts {
         let (mut when, mut otherwise) = guards;
         let mut then = Vec::new();
         for pending in batch {
@@ -147,7 +148,11 @@ impl Marks {
                 otherwise.push(TxnOp::get(key, None));
             }
         }
-        Txn::new().when(when).and_then(then).or_else(otherwise)
+        Parts {
+            when,
+            then,
+            otherwise,
+        }
     }
 }
 
@@ -215,7 +220,7 @@ mod tests {
     #[test]
     fn a_transaction_takes_what_fits_and_each_mark_once() {
         let many = (0..300).map(|n| raise(&n.to_string(), 1)).collect();
-        assert_eq!(sizes(&Bounds::USUAL, many), [126, 126, 48]);
+        assert_eq!(sizes(&Bounds::USUAL, many), [125, 125, 50]);
         assert_eq!(
             sizes(&Bounds::USUAL, vec![raise("a", 1), raise("b", 1), raise("a", 2)]),
             [2, 1]
@@ -223,7 +228,7 @@ mod tests {
         let mixed = vec![raise("a", 1), reset("b"), raise("c", 1), raise("d", 1)];
         assert_eq!(sizes(&Bounds::USUAL, mixed), [4]);
         let resets = (0..100).map(|n| reset(&n.to_string())).collect();
-        assert_eq!(sizes(&Bounds::USUAL, resets), [63, 37]);
+        assert_eq!(sizes(&Bounds::USUAL, resets), [62, 38]);
         let long = "x".repeat(120_000);
         let long = (0..5).map(|n| raise(&format!("{long}{n}"), 1)).collect();
         assert_eq!(sizes(&Bounds::USUAL, long), [2, 2, 1]);

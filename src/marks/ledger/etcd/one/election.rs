@@ -5,14 +5,14 @@
 
 use std::time::{Duration, Instant};
 
-use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp, TxnResponse};
+use etcd_client::{Compare, CompareOp, PutOptions, TxnOp, TxnResponse};
 
 use crate::base::Moment;
 use crate::base::clock::{boot_now, wall_ms};
 use crate::base::pause::Pause;
 use crate::decide::owner::{Marker, Overlap, Revision, Validity, take_over};
 use crate::locks::random_id;
-use crate::marks::ledger::etcd::cluster::{Answer, Cluster, keys_read};
+use crate::marks::ledger::etcd::cluster::{Answer, Cluster, Parts, keys_read};
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::leases::{Leases, revoke};
 use crate::marks::ledger::etcd::standby::{Seen, unchanged};
@@ -81,7 +81,7 @@ async fn elect(
     let election = election(cluster, seen, (&id, lease.id), &identity, &marker);
     let mut pause = Pause::new(PAUSE_MIN, PAUSE_MAX);
     let answer = loop {
-        match cluster.transact(&election).await {
+        match cluster.write(election.clone()).await {
             Ok(answer) => break answer,
             Err(failure) if failure.is_of_the_cluster() || !validity.holds(boot_now()) => {
                 return Err(failure);
@@ -115,7 +115,7 @@ fn election(
     (id, lease): (&str, i64),
     identity: &IdentityValue,
     marker: &MarkerValue,
-) -> Txn {
+) -> Parts {
     let (now, keys) = (wall_ms(), &cluster.keys);
     let owner = OwnerValue {
         format: values::FORMAT,
@@ -131,14 +131,15 @@ fn election(
     if seen.identity.is_none() {
         writes.push(TxnOp::put(keys.identity(), values::json(identity), None));
     }
-    Txn::new()
-        .when([
+    Parts {
+        when: vec![
             Compare::create_revision(keys.owner(), CompareOp::Equal, 0),
             unchanged(keys.marker(), seen.marker.as_ref()),
             unchanged(keys.identity(), seen.identity.as_ref()),
-        ])
-        .and_then(writes)
-        .or_else([TxnOp::get(keys.owner(), None)])
+        ],
+        then: writes,
+        otherwise: vec![TxnOp::get(keys.owner(), None)],
+    }
 }
 
 /// The revision at which this instance made the owner's key, if an earlier attempt without an answer has

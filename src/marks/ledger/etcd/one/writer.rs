@@ -169,7 +169,11 @@ impl Writer {
             let transaction = self
                 .marks
                 .transaction(&self.cluster.keys, guards, &batch, self.next_audit);
-            match self.cluster.transact(&transaction).await {
+            let answer = match transaction.then.is_empty() {
+                true => self.cluster.demanding_stamp(transaction).await,
+                false => self.cluster.write(transaction).await,
+            };
+            match answer {
                 Ok(answer) if answer.succeeded() => {
                     (self.on_commit)(started.elapsed());
                     return self.landed(batch, &answer);
@@ -318,7 +322,7 @@ impl Writer {
             let transaction = self
                 .floors
                 .transaction(&self.cluster.keys, self.tenure.revision, &step);
-            match self.cluster.transact(&transaction).await {
+            match self.cluster.write(transaction).await {
                 Ok(answer) if answer.succeeded() => {
                     self.floors.revision = Revision(answer.origin().map_err(over)?.revision);
                     self.floors.floors = floors;
