@@ -21,6 +21,7 @@ from process import Daemon, Failure, insist
 from setting import (
     DELAY_MAX,
     ETCD_ANSWER_MAX,
+    KILL_GRACE,
     LOGS,
     OWNER_TTL,
     RESPONSE_TIMEOUT_MAX,
@@ -59,15 +60,19 @@ class Fault:
             await self._end_gate("gate stopped", SIGTERM)
 
     async def freeze_gate(self) -> None:
-        """A gate that is frozen between its last comparison and its last byte sends a late write, and no gate can
-        avoid that. No thread waits there, so each late write after this freeze is a fault of the gate.
+        """With version 1, a gate that is frozen between its last comparison and its last byte sends a late write. No
+        thread waits there. A gate with version 2 is frozen at any moment, and may die of it.
         """
-        async with self.gate.turn:
-            await self.world.revive(self.gate)
-            await self.gate.freeze()
+        gate = self.gate
+        async with gate.turn:
+            await self.world.revive(gate)
+            await (gate.suspend() if gate.dies_when_paused else gate.freeze())
             with self._shunned():
-                await self._last("gate frozen", self.gate.name)
-            self.gate.tell(SIGCONT)
+                await self._last("gate frozen", gate.name)
+            gate.tell(SIGCONT)
+            if gate.dies_when_paused and await gate.ends_within(KILL_GRACE) and gate.process.returncode == -SIGKILL:
+                self._note("frozen gate killed by its timer", gate.name)
+                await gate.start()
 
     async def reload_gate(self) -> None:
         async with self.gate.turn:

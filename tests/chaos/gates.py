@@ -4,7 +4,9 @@ import json
 import signal
 import time
 from bisect import bisect_right
+from itertools import cycle
 from pathlib import Path
+from typing import NamedTuple
 
 from etcd import Etcd
 from network import Host
@@ -16,22 +18,37 @@ ADMIN_PORT = 9901
 PASSWORD_FILE = DATA / "etcd-password"
 
 
+class Start(NamedTuple):
+    at: float
+    program: str
+    version: int
+
+
 class Gate(Daemon):
-    def __init__(self, host: Host, program: str, old: str | None) -> None:
-        """With an old program, the gate is upgraded and rolled back in turns, at each start."""
+    def __init__(self, host: Host, program: str, old: str | None, versions: list[int]) -> None:
+        """With an old program, the gate is upgraded and rolled back in turns, at each start.
+
+        The present program takes the versions of the configuration in turns.
+        """
         self.host = host
         self.file = DATA / f"{host.name}.yaml"
         self._program = program
         self._old = old
-        self._starts: list[tuple[float, str]] = []
+        self._versions = cycle(versions)
+        self._config: dict[str, object] = {}
+        self._starts: list[Start] = []
         super().__init__(host.name, [])
 
     @property
     def is_old(self) -> bool:
-        return bool(self._starts) and self._starts[-1][1] == self._old
+        return bool(self._starts) and self._starts[-1].program == self._old
 
-    def program_at(self, moment: float) -> str:
-        return self._starts[bisect_right(self._starts, moment, key=lambda start: start[0]) - 1][1]
+    @property
+    def dies_when_paused(self) -> bool:
+        return self._starts[-1].version > 1
+
+    def start_before(self, moment: float) -> Start:
+        return self._starts[bisect_right(self._starts, moment, key=lambda start: start.at) - 1]
 
     def configure(self, etcd: Etcd, stores: list[Store], active: str) -> None:
         marks = {
@@ -45,20 +62,21 @@ class Gate(Daemon):
             marks |= {"username": ETCD_USER, "password_file": str(PASSWORD_FILE)}
             PASSWORD_FILE.write_text(ETCD_PASSWORD)
             PASSWORD_FILE.chmod(0o600)
-        config = {
-            "version": 1,
+        self._config = {
             "store": marks,
             "listeners": [listener for store in stores for listener in store.listeners(self.host)],
             "admin": {"bind": f"127.0.0.1:{ADMIN_PORT}"},
             "drain_delay": "0s",
             "shutdown_timeout": f"{2 * SETTLE_AFTER}s",
         }
-        self.file.write_text(json.dumps(config, indent=1))
+        self._write(1)
 
     async def start(self) -> None:
         """Returns when the gate handles signals, or has ended."""
         program = self._old if self._old and not self.is_old else self._program
-        self._starts.append((time.time(), program))
+        version = 1 if program == self._old else next(self._versions)
+        self._write(version)
+        self._starts.append(Start(time.time(), program, version))
         self.command = self.host.command(program, "serve", "-c", str(self.file))
         await super().start()
         await insist(self._handles_signals)
@@ -66,6 +84,9 @@ class Gate(Daemon):
     def panics(self) -> list[str]:
         with self.log.open(errors="replace") as log:
             return [line.strip() for line in log if "panicked" in line]
+
+    def _write(self, version: int) -> None:
+        self.file.write_text(json.dumps({"version": version, **self._config}, indent=1))
 
     async def _handles_signals(self) -> None:
         if self.process.returncode is None:

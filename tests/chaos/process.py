@@ -90,12 +90,16 @@ class Daemon:
     async def end(self, number: signal.Signals) -> bool:
         """False if the signal was not enough."""
         self.tell(number)
-        with suppress(TimeoutError):
-            await asyncio.wait_for(self.process.wait(), PATIENCE)
+        if await self.ends_within(PATIENCE):
             return True
         self.tell(signal.SIGKILL)
         await self.process.wait()
         return False
+
+    async def ends_within(self, seconds: float) -> bool:
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self.process.wait(), seconds)
+        return self.process.returncode is not None
 
     def _has_running_thread(self) -> bool:
         try:

@@ -43,7 +43,9 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
     short = [write.resources[0] for write in done if family_of(write.resources[0])]
     resets = Counter(reset.is_floor for reset in journal.resets if reset.is_acknowledged)
     gates = {gate.name: gate for gate in world.gates}
-    old = sum(gates[write.gate].program_at(write.sent) == world.old for write in done)
+    starts = [gates[write.gate].start_before(write.sent) for write in done]
+    old = sum(start.program == world.old for start in starts)
+    versions = Counter(start.version for start in starts if start.program != world.old)
     forgets = any(store.families for store in world.stores)
     # With one active gate, the old one may stand by all the time, and most resets go to standbys.
     all_serve = world.active == "all"
@@ -57,6 +59,7 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
         ("resets that were not acknowledged", len(journal.resets) - resets.total(), False),
         ("logins of gates at etcd", sum(member.logins() for member in world.etcd.members), world.etcd.has_logins),
         (f"acknowledged writes through a gate of {OLD_VERSION}", old, all_serve and bool(world.old)),
+        *((f"the same through this build with version: {version}", versions[version], all_serve) for version in (1, 2)),
     ]
 
 

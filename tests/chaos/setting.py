@@ -7,8 +7,10 @@ SETTLE_AFTER = 2
 DRAIN_TIMEOUT = 2
 # No relay delivers bytes that it has had for longer. The rest of `settle_after` is for the store.
 DELAY_MAX = 0.8 * SETTLE_AFTER
+# With version 2, a frozen gate dies this long after its lease, and the others wait for that.
+KILL_GRACE = 2
 # After this time, the others have written off a silent gate and gone on. Its lease in etcd lasts five seconds.
-WRITTEN_OFF = 5 + OWNER_TTL + SETTLE_AFTER
+WRITTEN_OFF = 5 + OWNER_TTL + KILL_GRACE + SETTLE_AFTER
 # The longest `response_timeout`. A write whose answer is lost stays open for so long, and is then in doubt.
 RESPONSE_TIMEOUT_MAX = 10
 # The longest pause between two of a gate's attempts to reach etcd or a store.

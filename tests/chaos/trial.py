@@ -132,7 +132,7 @@ class Trial:
     async def _mend(self) -> None:
         for gate in self.world.gates:
             await self.world.revive(gate)
-            # The last release has waits that don't end. The bound is for this build, also after what that one has left.
+            # The bound is for this build, also after what the last release has left.
             if gate.is_old:
                 log(f"{gate.name} is upgraded")
                 await self.world.stop(gate, SIGTERM)

@@ -24,7 +24,9 @@ class World:
         self.network = Network()
         self.etcd = Etcd(self.network, options.logins)
         olds = [self.old if index == options.seed % 3 else None for index in range(3)]
-        self.gates = [Gate(self.network.add(f"gate{number}"), self.program, old) for number, old in enumerate(olds, 1)]
+        # A gate that dies in a pause could hide a deliberate mistake.
+        versions = [[1]] * 3 if options.mistakes else [[2, 1], [1, 2], [2]]
+        self.gates = [Gate(self.network.add(f"gate{at + 1}"), self.program, olds[at], versions[at]) for at in range(3)]
         self.balancer = Balancer([gate.host for gate in self.gates])
         self.stores = [KINDS[name](self.network.add(name)) for name in options.stores]
         self.faults: Counter[str] = Counter()
