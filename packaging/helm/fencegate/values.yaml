@@ -10,10 +10,11 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The configuration of fencegate, with its own keys (docs/configuration.md). The chart adds `version`, `store.path`,
+# The configuration of fencegate, with its own keys (docs/configuration.md). The chart adds `store.path`,
 # `store.active`, `admin` and `reload_on_change`. Without listeners, the gate refuses all requests on port 8080.
 # A file /secrets/NAME/KEY is the key KEY of the Secret NAME; the chart mounts it.
 config: {}
+#  version: 2                      # if left out, 1, so that no upgrade changes it
 #  store:                          # leave it out for one gate with a volume
 #    kind: etcd
 #    endpoints: ["http://etcd-0.etcd:2379", "http://etcd-1.etcd:2379", "http://etcd-2.etcd:2379"]

@@ -27,6 +27,8 @@ Reads the values, and gives as JSON what the other templates need:
   {{- include (print "fencegate.plan." .) (list $plan $) -}}
 {{- end -}}
 {{- $fixed := list $config.store $config.admin (($config.log).format | default "text") -}}
+{{- /* With etcd, another version needs a restart. */ -}}
+{{- if and $plan.etcd (ne (toString $config.version) "1") }}{{ $fixed = append $fixed (toString $config.version) }}{{ end -}}
 {{- $reloads := has (toString $config.reload_on_change | lower) (list "true" "yes" "on") -}}
 {{- $_ := set $plan "restart" (ternary $fixed $config $reloads | toJson | sha256sum) -}}
 {{- toJson $plan -}}
@@ -96,8 +98,8 @@ accident: not after `helm rollback`, and not with tools that skip the checks of 
   {{- $_ := set $plan "record" (dict "etcd" $kind "prefix" $prefix "place" (print "etcd below " $prefix)) -}}
 {{- else if ne $kind "file" -}}
   {{- fail (printf "config.store.kind is %q, but the marks must outlast a pod. Write `etcd`, or remove the key for a volume" $kind) -}}
-{{- else if omit $store "kind" -}}
-  {{- fail (printf "config.store has %s, which is for etcd. Add `kind: etcd`" (omit $store "kind" | keys | sortAlpha | first)) -}}
+{{- else if omit $store "kind" "id" -}}
+  {{- fail (printf "config.store has %s, which is for etcd. Add `kind: etcd`" (omit $store "kind" "id" | keys | sortAlpha | first)) -}}
 {{- else if gt $replicas 1 -}}
   {{- fail (printf "replicas is %d, but gates can share their marks only in etcd. Set config.store.kind to etcd and list config.store.endpoints, or run one gate" $replicas) -}}
 {{- else -}}
