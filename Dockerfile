@@ -2,7 +2,7 @@
 # another image. `.ci/image` builds and tests this file.
 #
 #   docker build -t fencegate:local .
-#   docker run --rm -p 8080:8080 -v marks:/var/lib/fencegate \
+#   docker run --restart unless-stopped -p 8080:8080 -v marks:/var/lib/fencegate \
 #       -v ./fence.yaml:/etc/fencegate/fencegate.yaml:ro fencegate:local
 #
 # In fence.yaml, set `store.path` to /var/lib/fencegate/marks, so that the marks are in the volume, and the listener's

@@ -18,7 +18,7 @@
 #   docker compose exec etcd-1 etcdctl get --prefix /fencegate/compose/
 #   docker compose down -v
 #
-# If gate-1 was using a bucket when it was killed, a new holder of that bucket waits until 70 s after gate-1 is retired.
+# If gate-1 was using a bucket when it was killed, a new holder of that bucket waits until 72 s after gate-1 is retired.
 name: fencegate
 
 # The members have no health check, because podman-compose runs each check in a shell, and this image has none.

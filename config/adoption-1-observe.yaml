@@ -2,7 +2,7 @@
 #
 # docs/going-live.md explains the three steps, and says when to go on to adoption-2-pass-until-fenced.yaml. It also names
 # the few requests that every step refuses.
-version: 1
+version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:
@@ -10,7 +10,6 @@ listeners:
     bind: "127.0.0.1:8080"
     upstream:
       url: "${STORE_URL:-http://127.0.0.1:9000}"
-      response_timeout: 60s
       settle_after: 60s
 
     unmatched: { reads: pass, writes: pass }

@@ -1,7 +1,7 @@
 # Going live, step 3 of 3: fencegate refuses writes without a token, and writes that no rule matches.
 #
 # Now close the direct way to the store. fencegate can't stop a write that doesn't go through it.
-version: 1
+version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:
@@ -9,7 +9,6 @@ listeners:
     bind: "127.0.0.1:8080"
     upstream:
       url: "${STORE_URL:-http://127.0.0.1:9000}"
-      response_timeout: 60s
       settle_after: 60s
 
     unmatched: { reads: pass, writes: deny }

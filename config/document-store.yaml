@@ -2,7 +2,7 @@
 #
 # In Elasticsearch and OpenSearch, one path can mean several indices: `/a,b`, `/logs-*`, or an alias. Use one resource
 # for the whole cluster there: `resource: "cluster"` in every rule.
-version: 1
+version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:
@@ -10,7 +10,6 @@ listeners:
     bind: "127.0.0.1:8080"
     upstream:
       url: "${DOCUMENTS_URL:-http://127.0.0.1:5984}"
-      response_timeout: 60s
       settle_after: 60s
 
     # Keep `writes: deny`. No rule matches POST /_replicate, for example, which can write to any database.

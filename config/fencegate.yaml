@@ -2,8 +2,9 @@
 # This file has every key. `fencegate schema --as example` prints it. A key behind a # shows its default, or an example.
 # `fencegate check -c FILE` lists all mistakes. `fencegate explain -c FILE PUT /orders/1` says what happens to such a request.
 
-# The version of the configuration format. It is 1.
-version: 1
+# The version of the configuration format. Both have the same keys. With 2, an HTTP store may take an hour for its
+# answer, and a gate with its marks in etcd is killed if it is paused past its lease.
+version: 2
 
 # Where fencegate keeps its marks. A mark is the highest token that was seen for a resource.
 #store:
@@ -15,6 +16,10 @@ version: 1
   # The folder for `kind: file`. A relative path begins at the folder in which you start fencegate, and ~/ at the home
   # folder.
   #path: ./fencegate-data
+
+  # With this key, fencegate serves only from marks that have this id. So it doesn't begin anew after its folder was
+  # lost, or with a wrong prefix. `fencegate store identify` gives existing marks an id.
+  #id: marks-5f0c2a9e41d7b386
 
   # The URLs of the etcd members. Use http:// for all of them, or https:// for all of them.
   #endpoints: ["http://127.0.0.1:2379"]
@@ -122,12 +127,12 @@ listeners:
       url: "http://127.0.0.1:9000"
 
       # How long the backend may take for the head of its answer after it has got the whole request, and how long it may
-      # pause afterwards.
+      # pause afterwards. With version: 2, the default is 1h.
       #response_timeout: 60s
 
       # How long a write may still take effect after its answer was lost. This must be at least the longest time that
       # the backend works on one request. If it is too short, an older write can take effect after a newer one. If left
-      # out, response_timeout.
+      # out, response_timeout. If both are left out, 60s.
       #settle_after: 60s
 
       # last_byte is for a backend that drops a write if its body doesn't come whole. first_byte is for a backend that

@@ -2,7 +2,7 @@
 # a bucket, see data-lake.yaml.
 #
 # Signed requests stay valid, because fencegate forwards them unchanged. docs/protocols.md shows how clients send a token.
-version: 1
+version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:
@@ -13,7 +13,6 @@ listeners:
     s3: { domains: [s3.example.com] }
     upstream:
       url: "${S3_URL:-http://127.0.0.1:9000}"
-      response_timeout: 60s
       settle_after: 60s                 # at least the store's longest request, often a CompleteMultipartUpload
 
     rules:

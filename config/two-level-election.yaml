@@ -3,7 +3,7 @@
 #
 # A new controller shuts out all leaders that the old controller named. A new leader shuts out the old leader of its own
 # partition. If one of the two epochs is stale, the write is refused and raises no mark.
-version: 1
+version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:
@@ -11,8 +11,7 @@ listeners:
     bind: "127.0.0.1:8080"
     upstream:
       url: "${SEGMENTS_URL:-http://127.0.0.1:9000}"
-      response_timeout: 30s
-      settle_after: 30s
+      settle_after: 60s
 
     rules:
       # The controller's own writes carry only its epoch.

@@ -1,7 +1,7 @@
 # fencegate in front of a WebDAV server. Each share (top-level folder) is one resource.
 #
 # LOCK is a write for fencegate, so it needs a token too. docs/protocols.md shows how clients send a token.
-version: 1
+version: 2
 store: { kind: file, path: ./fencegate-data }
 
 listeners:
@@ -9,7 +9,6 @@ listeners:
     bind: "127.0.0.1:8080"
     upstream:
       url: "${DAV_URL:-http://127.0.0.1:9000}"
-      response_timeout: 60s
       settle_after: 60s
       # commit_point: first_byte        # set this if the server keeps half an upload, as `rclone serve webdav` does
 

@@ -19,6 +19,7 @@
 //! - It handles SIGTERM, SIGINT, SIGHUP, SIGUSR1 and SIGUSR2. It raises the limit of open files, and counts on all of them.
 //! - The log sets the panic hook and the global subscriber of `tracing`. It panics if there is a subscriber already.
 //! - [`server::run`] blocks and starts its own runtimes, so don't call it from async code.
+//! - It never has its process killed. So if it shares its marks and is paused past its lease, it can send writes late.
 //!
 //! The other items are public for the tests and benchmarks. They stay as they were released, but only a whole gate
 //! keeps the promise that no stale write lands. A build that depends on this crate needs `protoc`.

@@ -1,6 +1,6 @@
 # Both gates of docker-compose.yml use this file. The defaults are names of Docker services. To use the file without
 # Docker, set the variables to your own addresses.
-version: 1
+version: 2
 
 store:
   kind: etcd
@@ -34,7 +34,6 @@ listeners:
     s3: { domains: [balancer] }
     upstream:
       url: "${S3_URL:-http://s3:7070}"
-      response_timeout: 60s
       # At least the longest time that the store works on one request. After a gate fails, new holders of the
       # resources that it used wait for owner_ttl and then this long.
       settle_after: 60s

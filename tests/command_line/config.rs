@@ -163,7 +163,7 @@ fn every_mistake_is_reported_at_once_with_its_place() {
 
 #[test]
 fn the_file_stands_in_problems_as_the_user_named_it() {
-    let file = File::with("version: 2\n");
+    let file = File::with("version: 3\n");
     let absolute = file.path().display().to_string();
     let (code, _, err) = code_and_output(&file.run(&["check", "-c", &absolute]));
     assert_eq!(code, Some(2));
@@ -315,7 +315,7 @@ fn values_of_the_wrong_kind_say_what_would_be_right() {
         "settle_after:",
         "must be a duration, and this is empty",
     );
-    assert_refused("version: 1", "version: 2", "it must be 1");
+    assert_refused("version: 1", "version: 3", "it must be 1");
     assert_refused(
         "{ kind: file, path: ./data }",
         "file",

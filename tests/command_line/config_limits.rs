@@ -98,7 +98,7 @@ fn a_report_has_few_and_short_problems() {
     let found = problems("version: \"${LONG}\"\nlisteners: 1");
     let said = &found[0].message;
     assert!(
-        said.len() < 1000 && said.starts_with("version: ") && said.ends_with("it must be 1"),
+        said.len() < 1000 && said.starts_with("version: ") && said.ends_with("it must be 1 or 2"),
         "{said}"
     );
 }

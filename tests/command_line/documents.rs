@@ -128,7 +128,7 @@ fn the_configurations_in_the_documents_are_right() {
     let mut seen = 0;
     for (path, text) in pages::all() {
         for block in pages::blocks(&text) {
-            if block.language == "yaml" && block.text.contains("version: 1") {
+            if block.language == "yaml" && block.text.contains("version: ") {
                 let text = block
                     .text
                     .replace("gate.password", password.path().to_str().unwrap());

@@ -50,7 +50,7 @@ fn anchors_have_room_at_the_top() {
 #[test]
 fn what_is_wrong_or_not_built_does_not_fit() {
     for (from, to) in [
-        ("version: 1", "version: 2"),
+        ("version: 1", "version: 3"),
         ("version: 1\n", ""),
         ("memory", "disk"),
         ("kind: memory", "kind: memory, endpoints: a"),
