@@ -4,6 +4,7 @@ use serde_json::Value as Json;
 
 use super::listener::{Configured, Listener};
 use super::reader::{Reader, assemble};
+use super::split_paths::SplitPaths;
 use crate::base::cold::CollectCold;
 
 /// A listener with the values of its keys.
@@ -21,6 +22,7 @@ pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
             keys,
         })
         .collect_cold();
+    let mut paths = SplitPaths::new(&shown["locks"]);
     for (at, one) in all.iter().enumerate() {
         let warnings = [
             one.lent_login(),
@@ -29,6 +31,7 @@ pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
             one.lent_address(),
             one.any_account(),
             one.split_server(&all[..=at]),
+            paths.warning(one.keys),
         ];
         for warning in warnings.into_iter().flatten() {
             let message = format!("listener {:?}: {warning}", one.listener.name);
@@ -169,7 +172,7 @@ impl Examined<'_> {
     }
 }
 
-fn entries(list: &Json) -> impl Iterator<Item = &Json> {
+pub(super) fn entries(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }
 

@@ -35,6 +35,7 @@ mod secret_text;
 mod sentinels;
 mod several;
 mod shape;
+mod split_paths;
 mod store;
 mod store_folder;
 mod syntax;

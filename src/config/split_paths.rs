@@ -1,0 +1,75 @@
+//! Warns of the rules with which `init` of 0.7.0 and 0.8.0 gave each path of an HTTP store its own resource.
+//!
+//! A file doesn't say what its store is. So these rules are known by their names, and a user whose folders are separate
+//! ends the warning with a new name for the rule `move`. That changes no resource.
+
+use std::collections::{HashMap, HashSet};
+
+use serde_json::Value as Json;
+
+use super::exposure::entries;
+
+/// Takes the listeners of a file in their order, because 0.7.0 wrote one for each path.
+pub(super) struct SplitPaths<'c> {
+    lock_by_resource: HashMap<&'c str, &'c str>,
+    /// The first resource of each lock. `None` stands for a lock that the file doesn't name.
+    first_by_lock: HashMap<Option<&'c str>, &'c str>,
+}
+
+impl<'c> SplitPaths<'c> {
+    pub(super) fn new(locks: &'c Json) -> Self {
+        let pair = |entry: &'c Json| entry["resource"].as_str().zip(entry["lock"].as_str());
+        SplitPaths {
+            lock_by_resource: entries(locks).filter_map(pair).collect(),
+            first_by_lock: HashMap::new(),
+        }
+    }
+
+    pub(super) fn warning(&mut self, listener: &'c Json) -> Option<String> {
+        let (split, whole, locks) = resources_of_init(listener).find_map(|resource| {
+            if let Some(whole) = resource.strip_suffix("/{folder}") {
+                return Some((resource, whole, "also under locks"));
+            }
+            let lock = self.lock_by_resource.get(resource).copied();
+            let first = *self.first_by_lock.entry(lock).or_insert(resource);
+            (first != resource).then_some((resource, first, "and remove any entry of locks for the latter"))
+        })?;
+        Some(format!(
+            "each path has its own resource, so a late write lands if two paths can reach the same data, as /_bulk and /items do \
+             in OpenSearch; if one lock guards them, write `resource: {whole:?}` in place of each {split:?}, {locks}. Then reload, \
+             and finish the rename as docs/operating.md says. If the paths are separate, as the folders of WebDAV are, only \
+             change `move` to `move_or_copy` in the names of the rules"
+        ))
+    }
+}
+
+/// Those of all rules for a folder that has a rule `move`, so that a cure of only some rules doesn't end the warning.
+fn resources_of_init(listener: &Json) -> impl Iterator<Item = &str> {
+    let rules = || entries(&listener["rules"]);
+    let folders = |name| -> HashSet<&str> {
+        let has_name = |rule: &&Json| rule["name"].as_str().is_some_and(|own| is_numbered(own, name));
+        rules().filter(has_name).filter_map(folder).collect()
+    };
+    let of_init = &folders("move") & &folders("job");
+    rules()
+        .filter(move |rule| folder(rule).is_some_and(|folder| of_init.contains(folder)))
+        .flat_map(|rule| entries(&rule["fences"]).chain([rule]))
+        .filter_map(|fence| fence["resource"].as_str())
+        .filter(|resource| {
+            resource
+                .split_once('/')
+                .is_some_and(|(start, _)| is_numbered(start, "files"))
+        })
+}
+
+fn folder(rule: &Json) -> Option<&str> {
+    Some(rule["match"]["path"].as_str()?.trim_end_matches("/{*rest}"))
+}
+
+/// Whether the name is `stem`, or one like `stem_2`.
+fn is_numbered(name: &str, stem: &str) -> bool {
+    match name.split_once('_') {
+        Some((start, number)) => start == stem && number.parse::<u32>().is_ok(),
+        None => name == stem,
+    }
+}
