@@ -89,6 +89,8 @@ pub(crate) async fn add_all(draft: &mut Draft, stores: Vec<Endpoint>) -> Result<
             }),
         }
     }
+    let sites = servers.iter().filter(|server| has_files(&server.stores[0]));
+    draft.resources.has_several_sites = sites.count() > 1;
     for Server { stores, .. } in servers {
         let urls = Vec::from_iter(&stores);
         let added = in_time(stores::of(urls[0]).draft(draft, &urls)).await;

@@ -229,10 +229,19 @@ impl Rule {
 
     /// Whether the rule may take a path in this folder or above it. The folder has no slashes at its ends.
     pub(crate) fn may_reach(&self, folder: &str) -> bool {
+        self.may_reach_by(folder, |own, other| self.is_same(own, other))
+    }
+
+    /// The same at a store that ignores letter case.
+    pub(super) fn may_reach_in_any_case(&self, folder: &str) -> bool {
+        self.may_reach_by(folder, |own, other| own.to_lowercase() == other.to_lowercase())
+    }
+
+    fn may_reach_by(&self, folder: &str, is_same: impl Fn(&str, &str) -> bool) -> bool {
         let own = self.condition("path").unwrap_or_default().split('/').skip(1);
         let own = own.take_while(|segment| !segment.contains("{*"));
         let mut pairs = own.zip(folder.split('/').filter(|segment| !segment.is_empty()));
-        pairs.all(|(own, other)| own.is_empty() || own.contains('{') || self.is_same(own, other))
+        pairs.all(|(own, other)| own.is_empty() || own.contains('{') || is_same(own, other))
     }
 
     fn is_same(&self, one: &str, other: &str) -> bool {

@@ -4,6 +4,7 @@
 mod adding;
 mod edit;
 pub(crate) mod existing;
+mod resources;
 mod role;
 mod service;
 mod steps;
@@ -20,6 +21,8 @@ use ipnet::IpNet;
 pub(crate) use self::adding::Position;
 pub(crate) use self::edit::Change;
 use self::existing::{Existing, Owner};
+use self::resources::Resources;
+pub(crate) use self::resources::Target;
 pub(crate) use self::role::Role;
 use self::steps::Steps;
 pub(crate) use self::steps::{LockStep, Proxy, Start, shell};
@@ -49,7 +52,7 @@ pub(crate) struct Draft {
     listeners: Vec<Yaml>,
     /// Those of the existing listeners.
     changes: Vec<Change>,
-    resources: Vec<Resource>,
+    pub resources: Resources,
     /// Each file with its secret.
     pub secrets: Vec<(String, String)>,
     /// What is to be tried before the file is written.
@@ -90,12 +93,6 @@ pub(crate) enum LockDown {
     Network,
 }
 
-struct Resource {
-    name: String,
-    /// What identifies the server, if the resource covers a whole one.
-    server: Option<String>,
-}
-
 impl Wishes {
     fn owner(&self) -> Owner {
         match &self.lock_name {
@@ -134,7 +131,7 @@ impl Draft {
             admin: Yaml::Absent,
             listeners: Vec::new(),
             changes: Vec::new(),
-            resources: Vec::new(),
+            resources: Resources::default(),
             secrets: Vec::new(),
             ways: Vec::new(),
             steps: Steps::default(),
@@ -239,23 +236,6 @@ impl Draft {
         url.for_listener(listener, user, self.tls.is_some())
     }
 
-    /// A resource that the job's lock guards. A server keeps its first resource, also under another address, because a
-    /// session can write to all of it.
-    pub fn resource(&mut self, name: String, server: Option<String>) -> String {
-        if let Some(known) = self
-            .resources
-            .iter()
-            .find(|known| server.is_some() && known.server == server)
-        {
-            return known.name.clone();
-        }
-        self.resources.push(Resource {
-            name: name.clone(),
-            server,
-        });
-        name
-    }
-
     /// Adds a file beside the configuration, and returns its path. Those of an earlier run stay as they are.
     pub fn secret(&mut self, name: &str, secret: &str) -> io::Result<String> {
         if secret.trim_ascii() != secret {
@@ -276,10 +256,10 @@ impl Draft {
     fn locks(&self) -> Vec<Yaml> {
         let names = (1..).map(|number| format!("store-{number}"));
         let names = names.filter(|name| !self.taken.contains(name));
-        let guard = |(resource, name): (&Resource, String)| {
-            Some(yaml! { name: name, lock: self.wishes.lock_name.as_deref()?, resource: &*resource.name })
+        let guard = |(resource, name): (&str, String)| {
+            Some(yaml! { name: name, lock: self.wishes.lock_name.as_deref()?, resource: resource })
         };
-        self.resources.iter().zip(names).filter_map(guard).collect_cold()
+        self.resources.names().zip(names).filter_map(guard).collect_cold()
     }
 
     /// The `store.path` of a new file.

@@ -1,6 +1,7 @@
 //! A folder or a bucket that `init` looks at. The server's answer shows which of them it is.
 
 use std::io;
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use hyper::Response;
@@ -14,7 +15,7 @@ use crate::endpoint::Endpoint;
 use crate::hold::{DEFAULT_HEADER, OwnPort};
 use crate::net::Stream;
 use crate::setup::draft::existing::{Listener, Rule};
-use crate::setup::draft::{Draft, TrialRead, Yaml, yaml};
+use crate::setup::draft::{Draft, Target, TrialRead, Yaml, yaml};
 
 pub(super) struct Location<'u> {
     pub url: &'u Endpoint,
@@ -23,27 +24,58 @@ pub(super) struct Location<'u> {
     /// The answer to a read without a login.
     pub anonymous: Response<Bytes>,
     pub login: Login,
+    pub is_dav: bool,
+    /// See [`Target::is_separate`].
+    pub is_separate: bool,
+    /// The file's listeners that may lead to its server.
+    neighbours: Vec<Listener>,
 }
 
-/// Sorts the URLs into those of S3, and the others.
-pub(super) async fn look<'u>(urls: &[&'u Endpoint]) -> io::Result<(Vec<Location<'u>>, Vec<Location<'u>>)> {
+/// Sorts the URLs of one server into those of S3, and the others.
+pub(super) async fn look<'u>(
+    draft: &Draft,
+    urls: &[&'u Endpoint],
+) -> io::Result<(Vec<Location<'u>>, Vec<Location<'u>>)> {
     let mut places = Vec::new();
     for url in urls {
         check_store(url, &(encoded_path(&url.login().place) + "/")).await?;
-        places.push(Location::of(url).await?);
+        let mut place = Location::of(url).await?;
+        place.is_dav =
+            !place.is_s3() && field(&place.ask(&place.login, "OPTIONS", "").await?, "dav").is_some();
+        place.neighbours = neighbours(draft, url).await;
+        places.push(place);
     }
-    Ok(places.into_iter().partition(|place| is_of_s3(&place.anonymous)))
+    let is_separate = !draft.resources.has_several_sites && are_separate(&places);
+    for place in &mut places {
+        place.is_separate = is_separate;
+    }
+    Ok(places.into_iter().partition(Location::is_s3))
 }
 
-/// The listeners that the file has for this job at this server. It is an error if the file has one of the places.
-pub(super) async fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io::Result<Vec<Listener>> {
-    let url = places[0].url;
+/// Only in S3 and WebDAV does the gate see all places that a request changes. No read shows whether a store ignores case.
+fn are_separate(places: &[Location<'_>]) -> bool {
+    let mut paths: Vec<PathBuf> = places
+        .iter()
+        .map(|place| place.path.to_lowercase().into())
+        .collect();
+    paths.sort();
+    let overlap = paths.windows(2).any(|pair| pair[1].starts_with(&pair[0]));
+    !overlap && places.iter().all(|place| place.is_s3() || place.is_dav)
+}
+
+async fn neighbours(draft: &Draft, url: &Endpoint) -> Vec<Listener> {
     let mut addresses = vec![url.address()];
     // A site often has both schemes.
     if let Some((host, "80" | "443")) = url.address().rsplit_once(':') {
         addresses = vec![format!("{host}:80"), format!("{host}:443")];
     }
-    let mut listeners = draft.existing.at(url.protocol, &addresses, None).await;
+    draft.existing.at(url.protocol, &addresses, None).await
+}
+
+/// The listeners that the file has for this job at this server. It is an error if the file has one of the places.
+pub(super) fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io::Result<Vec<Listener>> {
+    let url = places[0].url;
+    let mut listeners = places[0].neighbours.clone();
     for listener in &listeners {
         for Location { path, .. } in places {
             if let Some(rule) = listener.fenced().find(|rule| rule.may_reach(path)) {
@@ -77,7 +109,7 @@ pub(super) async fn read_both_ways(way: &TrialRead, port: &OwnPort) -> Result<An
     let local = format!("127.0.0.1:{}", port.number);
     let requests = [("GET", MISSING_FILE), ("HEAD", "")];
     let (mut direct, mut through) = (Vec::new(), Vec::new());
-    for (method, file) in &requests[..if is_of_s3(&place.anonymous) { 1 } else { 2 }] {
+    for (method, file) in &requests[..if place.is_s3() { 1 } else { 2 }] {
         direct.push(in_short(&place.ask(&place.login, method, file).await?));
         let host = way.host.as_deref().unwrap_or(&local);
         let answer = place
@@ -107,6 +139,9 @@ impl<'u> Location<'u> {
             path: url.login().place,
             anonymous: Response::default(),
             login: Login::Anonymous,
+            is_dav: false,
+            is_separate: false,
+            neighbours: Vec::new(),
         };
         place.anonymous = place.read(&Login::Anonymous).await?;
         place.login = Login::after(&place.anonymous, url)
@@ -166,6 +201,31 @@ impl<'u> Location<'u> {
         }
     }
 
+    /// The keys of a rule that say what it fences. `pattern` is its path, or the capture that stands for each first segment.
+    pub(super) fn fence(&self, draft: &mut Draft, listener: &str, pattern: &str) -> Yaml {
+        let name = match self.is_whole_server() {
+            true => listener.to_owned(),
+            false => format!("{listener}/{pattern}"),
+        };
+        let target = Target {
+            url: self.url,
+            server_id: None,
+            is_s3: self.is_s3(),
+            is_separate: self.is_separate,
+            neighbours: &self.neighbours,
+        };
+        yaml! { resource: draft.resource(name, &target), token: yaml! { header: DEFAULT_HEADER } }
+    }
+
+    /// Whether it stands for all paths of a server, and these must have one resource.
+    pub(super) fn is_whole_server(&self) -> bool {
+        self.path.is_empty() && !self.is_separate
+    }
+
+    fn is_s3(&self) -> bool {
+        is_of_s3(&self.anonymous)
+    }
+
     pub(super) fn server(&self) -> &str {
         field(&self.anonymous, "server").unwrap_or_default()
     }
@@ -182,7 +242,7 @@ impl<'u> Location<'u> {
     pub(super) fn in_words(&self, kind: &str) -> String {
         match &*self.path {
             "" => format!(
-                "a fence for each {kind}. Put the job's in place of {} below",
+                "all its {kind}s. Put the job's in place of {} below",
                 kind.to_uppercase()
             ),
             path if kind == "bucket"
@@ -193,10 +253,6 @@ impl<'u> Location<'u> {
             path => format!("the {kind} {path}"),
         }
     }
-}
-
-pub(super) fn fence(draft: &mut Draft, listener: &str, pattern: &str) -> Yaml {
-    yaml! { resource: draft.resource(format!("{listener}/{pattern}"), None), token: yaml! { header: DEFAULT_HEADER } }
 }
 
 const MISSING_FILE: &str = "fencegate-init";

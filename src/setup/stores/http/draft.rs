@@ -1,4 +1,4 @@
-//! A folder of WebDAV or of another HTTP store. A URL without a path gets a fence for each folder. The gate lends no
+//! A folder of WebDAV or of another HTTP store. A URL without a path stands for all folders. The gate lends no
 //! login here, so the store checks the job's too.
 
 use std::io;
@@ -9,17 +9,16 @@ use memchr::memmem::find;
 
 use super::login;
 use crate::base::cold::CollectCold;
-use crate::clients::http::field;
 use crate::setup::draft::{Draft, Position, Yaml, yaml};
 use crate::setup::stores::drafting::{firewall, source_for_store, upstream_tls};
-use crate::setup::stores::location::{Location, fence, own_listeners};
+use crate::setup::stores::location::{Location, own_listeners};
 
 /// The folders have the same server.
 pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result<()> {
     let Some(Location { url, .. }) = folders.first() else {
         return Ok(());
     };
-    let own = own_listeners(draft, folders).await?;
+    let own = own_listeners(draft, folders)?;
     let (name, listener) = match own.iter().find(|listener| login::is_taken_by(listener, folders)) {
         Some(listener) => {
             let rules = all_rules(draft, &listener.name, folders);
@@ -61,8 +60,8 @@ async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result
     let commit_point = Yaml::from("first_byte")
         .commented("a store may keep half an upload. Without this line, verify finds out");
     // A store that asks this host for no login may trust its address, also for other folders.
-    let keeps_reads_inside =
-        draft.lends_address() && folders.iter().any(|folder| folder.anonymous.status() != 401);
+    let opens_others = |folder: &Location<'_>| !folder.path.is_empty() && folder.anonymous.status() != 401;
+    let keeps_reads_inside = draft.lends_address() && folders.iter().any(opens_others);
     let upstream = yaml! {
         url: url.for_upstream(""),
         // Another name could choose another site, and an empty one answers alike.
@@ -70,36 +69,42 @@ async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result
         tls: upstream_tls(draft, url)?,
         commit_point: commit_point,
     };
+    let is_whole_server = folders[0].is_whole_server();
     let keys = yaml! {
         clients: login::clients(draft, &name, folders).await?,
         upstream: upstream,
+        // An id in a path may have a slash, and no spelling can lead to another resource.
+        paths: is_whole_server.then_some("lenient"),
         unmatched: keeps_reads_inside.then(|| yaml! { reads: "deny" }),
         rules: all_rules(draft, &name, folders),
     };
-    draft.steps.note(format!(
-        "{}: the gate refuses {} outside the named folders, and a MOVE or COPY between two of them.",
-        url.address(),
-        if keeps_reads_inside {
-            "reads and writes"
-        } else {
-            "writes"
-        }
-    ));
+    if !is_whole_server {
+        draft.steps.note(format!(
+            "{}: the gate refuses {} outside the named folders, and a MOVE or COPY between two of them.",
+            url.address(),
+            if keeps_reads_inside {
+                "reads and writes"
+            } else {
+                "writes"
+            }
+        ));
+    }
     let address = draft.listener(&name, 8080, keys);
     Ok((name, address))
 }
 
 fn all_rules(draft: &mut Draft, listener: &str, folders: &[Location<'_>]) -> Vec<Yaml> {
-    let each = folders
-        .iter()
-        .flat_map(|folder| rules(draft, listener, &folder.path));
+    let each = folders.iter().flat_map(|folder| rules(draft, listener, folder));
     each.collect_cold()
 }
 
-fn rules(draft: &mut Draft, listener: &str, path: &str) -> [Yaml; 3] {
-    let pattern = if path.is_empty() { "{folder}" } else { path };
+fn rules(draft: &mut Draft, listener: &str, folder: &Location<'_>) -> Vec<Yaml> {
+    let pattern = folder.path_or("{folder}");
+    let fence = folder.fence(draft, listener, pattern);
+    if folder.is_whole_server() {
+        return vec![yaml! { name: draft.unique("job"), match: yaml! {} }.and(fence)];
+    }
     let below = format!("/{pattern}/{{*rest}}");
-    let fence = fence(draft, listener, pattern);
     let destination = fence.clone().with("path_from", yaml! { header: "Destination" });
     let mut rule = |name, path: &str, methods: &[&str]| {
         yaml! {
@@ -109,8 +114,9 @@ fn rules(draft: &mut Draft, listener: &str, path: &str) -> [Yaml; 3] {
             fold_case: (pattern == "{folder}").then_some("true"),
         }
     };
-    [
-        rule("move", &below, &["MOVE", "COPY"]).with("fences", vec![fence.clone(), destination]),
+    vec![
+        // `check` takes the name `move` for a sign that nobody has seen whether the folders are separate.
+        rule("move_or_copy", &below, &["MOVE", "COPY"]).with("fences", vec![fence.clone(), destination]),
         rule("job", &below, &[]).and(fence.clone()),
         rule("folder", &format!("/{pattern}"), &[]).and(fence),
     ]
@@ -118,8 +124,7 @@ fn rules(draft: &mut Draft, listener: &str, path: &str) -> [Yaml; 3] {
 
 impl Location<'_> {
     async fn describe(&self, draft: &mut Draft) -> io::Result<String> {
-        let is_dav = field(&self.ask(&self.login, "OPTIONS", "").await?, "dav").is_some();
-        let listing = match is_dav {
+        let listing = match self.is_dav {
             true => self.ask(&self.login, "PROPFIND", "").await?,
             false => Response::default(),
         };
@@ -134,7 +139,7 @@ impl Location<'_> {
         }
         Ok(format!(
             "{} at {}, with {}{}",
-            if is_dav { "WebDAV" } else { "an HTTP store" },
+            if self.is_dav { "WebDAV" } else { "an HTTP store" },
             self.url.address(),
             self.in_words("folder"),
             if is_missing {

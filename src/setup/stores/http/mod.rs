@@ -34,7 +34,7 @@ impl Store for Http {
     }
 
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
-        let (buckets, folders) = location::look(urls).await?;
+        let (buckets, folders) = location::look(draft, urls).await?;
         s3::add(draft, &buckets).await?;
         draft::add(draft, &folders).await
     }

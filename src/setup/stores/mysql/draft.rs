@@ -52,7 +52,7 @@ fn add_listener(
     let first = &accounts[0];
     let name = draft.unique("mysql");
     let new = format!("{name}/{}", first.databases[0]);
-    let resource = resource.unwrap_or_else(|| draft.resource(new, facts.server.clone()));
+    let resource = resource.unwrap_or_else(|| draft.resource(new, &first.target(facts.server.as_deref())));
     let fence = fence(draft, &resource);
     let mut rules = Vec::new();
     for account in accounts {

@@ -9,7 +9,7 @@ use crate::setup::stores::sql::{Account, Neighbours};
 /// What the server says about a login from this host. Without a login, these are the usual values.
 pub(super) struct Facts {
     pub product: Option<String>,
-    /// It tells servers apart.
+    /// It tells servers apart. A replica or a cluster's node has none, because it has the data of another.
     pub server: Option<String>,
     /// This host, as the server sees it.
     pub gate: String,
@@ -48,9 +48,13 @@ impl Facts {
                  rename it, so that this host has the job's own account, such as '{user}'@'%'"
             )));
         }
+        let is_alone = account
+            .ask(SIGNS_OF_PEERS)
+            .await
+            .is_ok_and(|signs| signs.is_empty());
         Ok(Facts {
             product: Some(product.into()),
-            server: Some(server.into()),
+            server: is_alone.then(|| server.into()),
             gate: gate.into(),
             hosts: hosts.into(),
         })
@@ -60,3 +64,5 @@ impl Facts {
 const QUESTION: &str = "SELECT CONCAT_WS('\n', \
     CONCAT(IF(@@version LIKE '%MariaDB%', 'MariaDB ', 'MySQL '), SUBSTRING_INDEX(@@version, '-', 1)), \
     SUBSTRING_INDEX(USER(), '@', -1), CURRENT_USER(), @@hostname, @@port, @@datadir)";
+const SIGNS_OF_PEERS: &str = "SHOW GLOBAL VARIABLES WHERE Value NOT IN ('OFF', '') \
+    AND Variable_name IN ('read_only', 'wsrep_on', 'group_replication_group_name')";

@@ -19,8 +19,8 @@ use crate::setup::stores::sql::{Account, Neighbours};
 #[derive(Deserialize)]
 struct Facts {
     product: String,
-    /// It tells servers apart.
-    started_at: String,
+    /// It tells servers apart. A standby has none, because it has the data of another.
+    started_at: Option<String>,
     /// This host's address, as the server sees it.
     seen_as: Option<String>,
     may_create: bool,
@@ -74,10 +74,10 @@ async fn add_listener(
 ) -> io::Result<(String, String)> {
     let first = &accounts[0];
     let name = draft.unique("postgres");
-    let server = facts.map(|facts| facts.started_at.clone());
+    let server = first.target(facts.and_then(|facts| facts.started_at.as_deref()));
     let resource = neighbours.resource.clone();
     let resource =
-        resource.unwrap_or_else(|| draft.resource(format!("{name}/{}", first.databases[0]), server));
+        resource.unwrap_or_else(|| draft.resource(format!("{name}/{}", first.databases[0]), &server));
     let mut rules = Vec::new();
     for account in accounts {
         let reach = Reach::of(draft, account, &neighbours.databases).await?;
@@ -212,7 +212,8 @@ impl Reach {
 
 const QUESTION: &str = "SELECT json_build_object(\
     'product', 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1), \
-    'started_at', extract(epoch FROM pg_postmaster_start_time())::text, 'seen_as', host(inet_client_addr()), \
+    'started_at', CASE WHEN NOT pg_is_in_recovery() THEN extract(epoch FROM pg_postmaster_start_time())::text END, \
+    'seen_as', host(inet_client_addr()), \
     'may_create', rolcreatedb OR rolsuper, 'may_replicate', rolreplication OR rolsuper, \
     'is_hosted', EXISTS (SELECT FROM pg_roles WHERE rolname ~ '.(superuser|pg_admin)$' AND NOT rolsuper), \
     'all', ARRAY(SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1)) FROM pg_roles WHERE rolname = session_user";

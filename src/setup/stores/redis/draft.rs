@@ -12,7 +12,7 @@ use crate::clients::connect;
 use crate::clients::redis::PASSWORD;
 use crate::endpoint::Endpoint;
 use crate::locks::random_id;
-use crate::setup::draft::{Draft, TrialRead, Yaml, shell, yaml};
+use crate::setup::draft::{Draft, Target, TrialRead, Yaml, shell, yaml};
 use crate::setup::stores::drafting::{
     check_store, grouped, source_for_store, takes_any_password, upstream_tls,
 };
@@ -40,7 +40,8 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         let file = draft.secret(&format!("{name}-sentinel-password"), password)?;
         upstream = upstream.and(yaml! { sentinel_username: url.login().user, sentinel_password_file: file });
     }
-    let resource = known.unwrap_or_else(|| draft.resource(format!("{name}/keys"), layout.id.clone()));
+    let server = Target::server(url, layout.id.as_deref());
+    let resource = known.unwrap_or_else(|| draft.resource(format!("{name}/keys"), &server));
     let user = url.login().user.unwrap_or_default();
     for (at, server) in layout.upstreams(url)?.into_iter().enumerate() {
         let own = if at == 0 {

@@ -1,5 +1,5 @@
 //! Buckets of S3. The gate checks the job's signature, and signs with keys of its own or with a role. Its keys are the
-//! job's at first, and the lock-down replaces them. A URL without a path gets a fence for each bucket.
+//! job's at first, and the lock-down replaces them. A URL without a path stands for all buckets.
 //!
 //! The gate can't check temporary keys. Such a job keeps its own signature, and the gate lends it nothing.
 
@@ -12,7 +12,7 @@ use std::net::IpAddr;
 
 use self::keys::{KeyFiles, Signer};
 use super::drafting::{takes_any_password, upstream_tls};
-use super::location::{Location, fence, own_listeners};
+use super::location::{Location, own_listeners};
 use crate::clients::aws::Keys;
 use crate::clients::http::{Login, s3_code};
 use crate::endpoint::Endpoint;
@@ -41,7 +41,7 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
         Some(_) => None,
         None => own_signature::needed_host(draft, first).await?,
     };
-    let own = own_listeners(draft, buckets).await?;
+    let own = own_listeners(draft, buckets)?;
     let entrance = match own.iter().find(|listener| has_login(listener, keys)) {
         Some(listener) => extend(draft, listener, buckets),
         None => add_listener(draft, buckets, keys, host.as_deref())?,
@@ -193,7 +193,7 @@ fn rules(draft: &mut Draft, listener: &str, buckets: &[Location<'_>]) -> Vec<Yam
     let mut rules = Vec::new();
     for bucket in buckets {
         let pattern = bucket.path_or("{bucket}");
-        let fence = fence(draft, listener, pattern);
+        let fence = bucket.fence(draft, listener, pattern);
         let mut rule = |name, path: String| {
             yaml! { name: draft.unique(name), match: yaml! { path: path } }.and(fence.clone())
         };

@@ -10,7 +10,7 @@ use super::{Database, Way, login_of};
 use crate::base::cold::CollectCold;
 use crate::clients::{ClientError, Rejection};
 use crate::endpoint::{Endpoint, UrlError};
-use crate::setup::draft::{self, Draft, LockStep, Yaml, yaml};
+use crate::setup::draft::{self, Draft, LockStep, Target, Yaml, yaml};
 use crate::setup::stores::drafting::{
     check_store, firewall, grouped, source_for_store, upstream_tls, with_peers,
 };
@@ -159,6 +159,14 @@ impl<'u> Account<'u> {
             Some(database) => Ok(self.run(database, question).await?),
             None => Ok(Vec::new()),
         }
+    }
+
+    /// `id` is that of the server that has answered, so it says nothing about a URL's other hosts.
+    pub fn target<'t>(&'t self, id: Option<&'t str>) -> Target<'t> {
+        Target::server(
+            &self.server,
+            id.filter(|_| self.server.for_each_host().len() == 1),
+        )
     }
 
     /// To find the primary among several servers, the gate logs in to `database` by itself.

@@ -1,0 +1,164 @@
+//! Chooses the resource of each new rule. A job has one resource for each kind of store, because two addresses or paths
+//! can lead to the same data: by a pooler, another node, an alias, or a request that names its target in the body.
+//!
+//! Sharing is always safe for one lock. At worst, a new holder waits for an old write to another server. A server, a
+//! bucket or a folder gets its own resource only if it is known to be separate.
+
+use std::collections::BTreeSet;
+
+use super::Draft;
+use super::existing::{Listener, Owner, Rule};
+use crate::endpoint::{Endpoint, Protocol};
+
+/// The resources that a draft adds to the file.
+#[derive(Default)]
+pub(crate) struct Resources {
+    new: Vec<Resource>,
+    /// The URLs have several HTTP addresses. A folder at one of them may be any folder at another.
+    pub has_several_sites: bool,
+}
+
+/// What a new rule fences.
+pub(crate) struct Target<'t> {
+    pub url: &'t Endpoint,
+    /// Servers with different ids have different data. The file doesn't keep these ids.
+    pub server_id: Option<&'t str>,
+    pub is_s3: bool,
+    /// No other path at this address leads to its data, and no other URL of this run.
+    pub is_separate: bool,
+    /// The file's listeners at its server.
+    pub neighbours: &'t [Listener],
+}
+
+struct Resource {
+    name: String,
+    kind: Kind,
+    server_id: Option<String>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+struct Kind {
+    protocol: Protocol,
+    is_s3: bool,
+}
+
+impl Draft {
+    /// One of the job's resources that may have the target's data, or else a new one with this name.
+    pub fn resource(&mut self, name: String, target: &Target<'_>) -> String {
+        let known = self.resource_in_file(target);
+        let known = known.or_else(|| self.resources.related(target).next().map(str::to_owned));
+        if let Some(known) = &known {
+            self.steps.note(format!(
+                "Several URLs share the resource {known}, because they may lead to the same data. Split it only if they can't."
+            ));
+        }
+        let resource = known.unwrap_or_else(|| self.resources.add(name, target));
+        self.warn_of_others(&resource, target);
+        resource
+    }
+
+    /// Of several, it takes the one that most likely has the same data.
+    fn resource_in_file(&self, target: &Target<'_>) -> Option<String> {
+        let folder = target.url.login().place;
+        let usable = self.related_rules(target).filter(|(listener, rule)| {
+            // A rule for another server may have another lock, unless the file names it.
+            let has_lock = rule.owner != Owner::Unnamed || target.is_behind(listener);
+            let is_fixed = rule.resource().is_some_and(|name| !name.contains('{'));
+            self.owns(&rule.owner) && has_lock && is_fixed
+        });
+        let (_, rule) = usable.min_by_key(|(listener, rule)| {
+            (!rule.may_reach_in_any_case(&folder), !target.is_behind(listener))
+        })?;
+        rule.resource().map(str::to_owned)
+    }
+
+    /// Resources that exist are never joined: they may have marks, or different locks.
+    fn warn_of_others(&mut self, resource: &str, target: &Target<'_>) {
+        let others: BTreeSet<&str> = self
+            .related_rules(target)
+            .filter(|(listener, rule)| self.owns(&rule.owner) || target.is_behind(listener))
+            .filter_map(|(_, rule)| rule.resource())
+            .chain(self.resources.related(target))
+            .filter(|other| *other != resource)
+            .collect();
+        if !others.is_empty() {
+            self.steps.note(format!(
+                "Warning: {}: the new rules have the resource {resource}, and other rules have {}. init can't see whether they \
+                 can reach the same data. If they can, a late write can land, so give them one lock and one resource.",
+                target.url.address(),
+                Vec::from_iter(others).join(", ")
+            ));
+        }
+    }
+
+    /// The file's rules for this kind of store, except those that are known to have other data.
+    fn related_rules(&self, target: &Target<'_>) -> impl Iterator<Item = (&Listener, &Rule)> {
+        let listeners = self.existing.listeners.iter();
+        listeners
+            .filter(|listener| target.kind().is_of(listener))
+            .flat_map(|listener| listener.fenced().map(move |rule| (listener, rule)))
+            .filter(|(listener, rule)| !target.is_separate_from(listener, rule))
+    }
+}
+
+impl Resources {
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.new.iter().map(|resource| &*resource.name)
+    }
+
+    /// The names of those that may have the target's data.
+    fn related(&self, target: &Target<'_>) -> impl Iterator<Item = &str> {
+        let is_related = |resource: &&Resource| {
+            let ids = resource.server_id.as_deref().zip(target.server_id);
+            resource.kind == target.kind()
+                && !target.is_separate
+                && ids.is_none_or(|(one, other)| one == other)
+        };
+        self.new.iter().filter(is_related).map(|resource| &*resource.name)
+    }
+
+    fn add(&mut self, name: String, target: &Target<'_>) -> String {
+        self.new.push(Resource {
+            name: name.clone(),
+            kind: target.kind(),
+            server_id: target.server_id.map(str::to_owned),
+        });
+        name
+    }
+}
+
+impl<'t> Target<'t> {
+    /// A whole server, at which the file has nothing for this job.
+    pub fn server(url: &'t Endpoint, server_id: Option<&'t str>) -> Target<'t> {
+        Target {
+            url,
+            server_id,
+            is_s3: false,
+            is_separate: false,
+            neighbours: &[],
+        }
+    }
+
+    fn kind(&self) -> Kind {
+        Kind {
+            protocol: self.url.protocol,
+            is_s3: self.is_s3,
+        }
+    }
+
+    fn is_behind(&self, listener: &Listener) -> bool {
+        self.neighbours.iter().any(|one| one.index == listener.index)
+    }
+
+    fn is_separate_from(&self, listener: &Listener, rule: &Rule) -> bool {
+        self.is_separate
+            && listener.has_url_of(self.url)
+            && !rule.may_reach_in_any_case(&self.url.login().place)
+    }
+}
+
+impl Kind {
+    fn is_of(self, listener: &Listener) -> bool {
+        listener.protocol == self.protocol.name() && listener.s3.is_object() == self.is_s3
+    }
+}
