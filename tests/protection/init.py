@@ -104,7 +104,7 @@ def redis():
 class Steps:
     """What `init` has printed."""
 
-    def __init__(self, text):
+    def __init__(self, text, allowed_warning=None):
         self.text = text
         parts = [re.findall(r"^    (.*)", part, re.MULTILINE) for part in re.split(r"\n\d\. ", self.text)]
         _, [self.serve], preparation, [self.hold], self.lock_down, [self.verify] = parts
@@ -113,7 +113,8 @@ class Steps:
         self.blocks = re.findall(r"(?m)(?:^    .*\n)+", re.split(r"\n\d\. ", self.text)[4])
         file = self.serve.split()[-1]
         assert PASSWORD not in self.text + sh(GATE, f"cat {file}")
-        assert "warning" not in sh(GATE, f"fencegate check -c {file} 2>&1")
+        for warning in re.findall("warning.*", sh(GATE, f"fencegate check -c {file} 2>&1")):
+            assert allowed_warning and allowed_warning in warning, warning
 
     @classmethod
     def begin(cls, init, job, log=""):

@@ -10,6 +10,7 @@ mod init;
 mod moving_names;
 mod paused_upload;
 mod roles;
+mod same_data;
 mod second_job;
 mod strict;
 mod verify_http;

@@ -23,9 +23,9 @@ def start_minio(*buckets):
     until(GATE, "mc mb -p" + "".join(f" store/{name}" for name in buckets))
 
 
-def start_mariadb(more=""):
-    here = DATA / "store"
+def start_mariadb(more="", folder="store"):
+    here = DATA / folder
     options = f"--no-defaults --datadir={here}/db --tmpdir={here} --innodb-log-file-size=4M"
     sh(STORE, f"{AS_SERVER} mariadb-install-db {options} --skip-test-db --auth-root-authentication-method=normal")
     start(STORE, f"{AS_SERVER} mariadbd {options} --socket={here}/socket --skip-name-resolve {more}")
-    until(STORE, f"{MARIADB} -e 'SELECT 1'")
+    until(STORE, f"{MARIADB} -S {here}/socket -e 'SELECT 1'")

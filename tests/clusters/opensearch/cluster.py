@@ -6,6 +6,7 @@ Otherwise OpenSearch would insist on the kernel limits of a production machine.
 
 import asyncio
 import json
+import os
 import shutil
 import signal
 from collections.abc import AsyncIterator
@@ -22,7 +23,7 @@ from sandbox import NOT_AS_ROOT
 from scenes import expect_same
 from setting import DATA, PATIENCE
 from store import Client, Scene, Store
-from trial import Trial, expect
+from trial import GATE_PORT, Trial, expect
 
 HERE = Path(__file__).parent
 NODES = {f"search{number}": f"{SUBNET}.{200 + number}" for number in (1, 2, 3)}
@@ -49,6 +50,27 @@ async def settled(trial: Trial) -> str:
     return "the damage: 1 late record"
 
 
+async def init(trial: Trial) -> str:
+    """With the file of `init`, a new holder's write by /_bulk shuts the old holder out of the index's own path."""
+    name, file, program = await trial.new_name(), DATA / f"{trial.label}.yaml", os.environ["FENCEGATE_BIN"]
+    words = f"init --name nightly -o {file} http://{trial.address}"
+    await call(trial.hosts.gate.command(program, *words.split()))
+    await trial.start_gate(file.read_text().replace(":8080", f":{GATE_PORT}"))
+
+    async def post(token: int, path: str, *lines: Any) -> str:
+        hold = f"hold --strict --lock 'exec:echo {token}' --lock-name nightly --via URL=http://127.0.0.1:{GATE_PORT}"
+        script = f""""$0" {hold} -- sh -c 'curl -fs --json @- $URL/{path}' 2>&1; echo " exit code $?" """
+        return await call(trial.hosts.gate.command("sh", "-c", script, program), "".join(f"{json.dumps(line)}\n" for line in lines))
+
+    early = await post(33, f"{name}/_doc/in%2Ftime", {})
+    new = await post(34, "_bulk", {"index": {"_index": name, "_id": "1"}}, {"by": "new"})
+    late = await post(33, f"{name}/_doc/1", {"by": "old"})
+    stored = await trial.store.ask("GET", f"{name}/_doc/1")
+    expect(stored["_source"] == {"by": "new"} and "stale-token" in late, f"the late write was not refused: {late}")
+    expect("exit code 0" in early and "exit code 0" in new, f"a holder has failed: {early} {new}")
+    return "1 record kept out"
+
+
 @asynccontextmanager
 async def _waiting_write(trial: Trial, name: str) -> AsyncIterator[list[str]]:
     """A holder loses its lock while its last record waits for a replica that has no node."""
@@ -72,7 +94,7 @@ class Cluster(Store):
         Client("java", lambda: install.java_job("opensearch-java", HERE / "pom.xml", HERE / "Job.java"), needs_claim=True),
         Client("go", lambda: install.go_job("opensearch-go", HERE / "go")),
     )
-    scenes = (Scene("waiting", waiting, ["opensearch-py"]), Scene("settled", settled, ["opensearch-py"]))
+    scenes = tuple(Scene(play.__name__, play, ["opensearch-py"]) for play in (waiting, settled, init))
     address = f"{NODES['search1']}:9200"
     catch = "*:9200"
     resource = "opensearch"
