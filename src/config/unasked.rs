@@ -40,7 +40,7 @@ pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
         if let Some(((_, other), (at, _))) = sharing.zip(one.fences.first()) {
             let (name, other) = (&one.listener.name, &other.listener.name);
             let message = format!(
-                "listener {name:?} has no upstream.username, and can name the same resources as listener {other:?}: after a gate's crash, even an idle connection of {name:?} makes new holders at {other:?} wait for settle_after; set upstream.username, so that the gate can ask for proof, or give the resources names that differ"
+                "listener {name:?} has no upstream.username, and can name the same resources as listener {other:?}: after a gate's crash, even an idle connection of {name:?} makes new holders at {other:?} wait for settle_after; set upstream.username, so that the gate can ask for proof, or give the resources names that differ if their data is separate"
             );
             reader.warn(*at, message);
         }
