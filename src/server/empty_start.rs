@@ -40,6 +40,9 @@ pub(super) fn note(
 }
 
 fn warn(store: &Store) {
+    if !tracing::enabled!(tracing::Level::WARN) && *store != Store::Memory {
+        tracing::error!("{}", record::NEW_STORE);
+    }
     match store {
         Store::File { path } => {
             let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
