@@ -3,7 +3,7 @@
 use serde_json::Value as Json;
 
 use super::listener::{Configured, Listener};
-use super::reader::{Reader, assemble};
+use super::reader::{Reader, assemble, entries};
 use super::split_paths::SplitPaths;
 use crate::base::cold::CollectCold;
 
@@ -170,10 +170,6 @@ impl Examined<'_> {
         };
         format!("`clients: [{{ name: job, {login} }}]` with the job's own login")
     }
-}
-
-pub(super) fn entries(list: &Json) -> impl Iterator<Item = &Json> {
-    list.as_array().into_iter().flatten()
 }
 
 fn user(rule: &Json) -> Option<&str> {

@@ -389,3 +389,8 @@ pub(super) fn assemble(shown: &[(String, Json)]) -> Json {
     }
     whole
 }
+
+/// The entries of a list that [`assemble`] has made. A list that is left out has none.
+pub(super) fn entries(list: &Json) -> impl Iterator<Item = &Json> {
+    list.as_array().into_iter().flatten()
+}

@@ -7,7 +7,7 @@ use std::collections::{HashMap, HashSet};
 
 use serde_json::Value as Json;
 
-use super::exposure::entries;
+use super::reader::entries;
 
 /// Takes the listeners of a file in their order, because 0.7.0 wrote one for each path.
 pub(super) struct SplitPaths<'c> {

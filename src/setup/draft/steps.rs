@@ -4,7 +4,6 @@ use std::path::Path;
 
 use super::Draft;
 use crate::base::cold::CollectCold;
-use crate::endpoint::Protocol;
 
 /// The stores' parts of the text.
 #[derive(Default)]
@@ -102,8 +101,6 @@ impl Draft {
         lines.push(format!("\nOnly {} can connect to {listeners}.", self.hosts()));
         lines.extend(self.lends_address().then(|| LENT_ADDRESS.into()));
         lines.extend(steps.notes.clone());
-        let has_http = self.ways.iter().any(|way| way.store.protocol == Protocol::Http);
-        lines.extend(has_http.then(|| LONG_REQUESTS.into()));
         lines.extend(self.note_on_tls());
         lines.push(match start {
             Start::Serve => format!("\n1. Start the gate on this host:\n    fencegate serve -c {file}"),
@@ -228,8 +225,6 @@ pub(crate) fn shell(text: &str) -> String {
 
 const LENT_ADDRESS: &str =
     "The stores see this host's address in place of theirs, so give it no right by address that they lack.";
-const LONG_REQUESTS: &str = "If one HTTP request can take more than 60 s, set upstream.settle_after above that time. Otherwise the \
-    write can land late if the gate crashes, stops or loses its connection meanwhile.";
 const CHOOSE_LOCK: &str = "Set LOCK_URL to a lock service that the job reaches directly: etcd://HOST:2379, kubernetes://NAMESPACE, \
     zookeeper://HOST:2181, postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, or redis://HOST on another server than the job's data.";
 const LOCK_VARIABLE: &str = "\"$LOCK_URL\"";

@@ -35,6 +35,7 @@ impl Store for Http {
 
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         let (buckets, folders) = location::look(draft, urls).await?;
+        draft.steps.note(LONG_REQUESTS);
         s3::add(draft, &buckets).await?;
         draft::add(draft, &folders).await
     }
@@ -101,3 +102,6 @@ impl Scratch for File<'_> {
         uploads::check(self, token).await
     }
 }
+
+const LONG_REQUESTS: &str = "If one HTTP request can take more than 60 s, set upstream.settle_after above that time. Otherwise the \
+    write can land late if the gate crashes, stops or loses its connection meanwhile.";
