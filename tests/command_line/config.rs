@@ -118,9 +118,10 @@ fn assert_refused(from: &str, to: &str, words: &str) {
 fn a_sound_file_is_ok_and_counted() {
     let (code, out, err) = File::with(SMALL).check();
     assert_eq!(
-        (code, out.as_str()),
-        (Some(0), "c.yaml: ok (1 listener, 1 rule)\n")
+        (code, out.lines().next()),
+        (Some(0), Some("c.yaml: ok (1 listener, 1 rule)"))
     );
+    assert_eq!(out.lines().count(), 2, "one line names version 2: {out}");
     assert!(
         err.starts_with("c.yaml:11:21: warning: ") && err.contains("response_timeout"),
         "{err}"

@@ -154,7 +154,7 @@ impl Model {
 
     fn take_step(&self, state: &mut State) {
         match state.steps.remove(0) {
-            Step::SetTimer(_) if self.is(Mutant::RenewalLeavesTheTimer) && state.kills_at.is_some() => {}
+            Step::SetTimer(_) if self.is(Mutant::RenewalLeavesTheTimer) && state.valid_until.is_some() => {}
             Step::SetTimer(until) => {
                 state.timer.allow(until);
                 state.kills_at = state.timer.at();

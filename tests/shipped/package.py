@@ -1,4 +1,4 @@
-"""The Debian package under systemd: from the installation of 0.7.0, through the upgrade, to the purge.
+"""The Debian package under systemd: from the installation of 0.8.0, through the upgrade, to the purge.
 
 The store is nginx. The kernel never stops here, so this doesn't show that the marks survive a loss of power.
 """
@@ -30,12 +30,12 @@ def run(given):
 
 
 def install_release(machine):
-    with check("the package of 0.7.0 installs, and starts nothing"):
+    with check("the package of 0.8.0 installs, and starts nothing"):
         sh(machine, f"{APT} install ./old.deb")
         expect(state(machine), ("inactive", "disabled"))
-    with check("the unit of 0.7.0 refuses a stale write"):
+    with check("the unit of 0.8.0 refuses a stale write"):
         sh(machine, f"sed -i s/:9000/:9001/ {CONFIGURATION} && systemctl enable --now fencegate")
-        expect(running_version(machine), "0.7.0")
+        expect(running_version(machine), "0.8.0")
         expect([put(machine, token) for token in [33, 34, 33]], [201, 204, 412])
 
 
@@ -45,7 +45,7 @@ def upgrade(machine):
         sh(machine, f"{APT} install ./new.deb")
         expect(state(machine), ("active", "enabled"))
         expect(running_version(machine), sh(machine, "dpkg-deb --field new.deb Version").rsplit("-", 1)[0].replace("~", "-"))
-        assert running_version(machine) != "0.7.0"
+        assert running_version(machine) != "0.8.0"
     with check("the upgrade keeps the configuration and the marks"):
         expect(sh(machine, f"cat {CONFIGURATION}"), configuration)
         assert_stale(machine, 33, after=34)

@@ -2,7 +2,7 @@
 
 import debian
 
-RELEASE = "dd06058"
+RELEASE = "cdbe2f22"
 
 
 def make(scene, given, folder):

@@ -121,7 +121,7 @@ fn what_is_not_known_is_refused_with_its_line_also_where_the_checksum_is_right()
     let with_floors = FIRST.replace("\"format\":1", "\"format\":2");
     let cases = [
         (of(&[A]), 1, "first line of the export is missing"),
-        (first_with("\"format\":1", "\"format\":4"), 1, "has format 4"),
+        (first_with("\"format\":1", "\"format\":5"), 1, "has format 5"),
         (second(FLOOR), 2, "format 1 has no floors"),
         (of(&[&with_floors, FLOOR, FLOOR]), 3, "appears twice"),
         (
