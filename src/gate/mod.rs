@@ -333,7 +333,7 @@ impl<P: Protocol> Gate<P> {
         &self.decisions[rule.unwrap_or(self.decisions.len() - 1)]
     }
 
-    /// The store has answered so many fenced writes after this time, and could not give proof for them.
+    /// The store has worked on so many fenced writes for this time, and could not give proof for them.
     #[inline]
     pub(crate) fn check_duration(&self, writes: u64, took: Duration, client: IpAddr) {
         let settle_after = self.listener.upstream.settle_after;

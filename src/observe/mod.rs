@@ -262,7 +262,7 @@ impl Metrics {
             slow_writes: register(
                 &mut registry,
                 "slow_writes",
-                "Writes without proof that the store has answered later than settle_after",
+                "Writes without proof that the store has not answered within settle_after",
             ),
             empty_start: register_seconds(
                 &mut registry,

@@ -17,6 +17,8 @@ pub(crate) struct Warnings {
     listener: Box<str>,
     uncompared_writes: RequestCounter,
     slow_writes: RequestCounter,
+    /// The time of the slowest write so far, rounded up.
+    slowest_seconds: AtomicU64,
     began: Instant,
     /// Each sample uses up one second. This is the first unused one since `began`.
     sampled_until: AtomicU64,
@@ -52,6 +54,7 @@ impl Warnings {
             listener: listener.into(),
             uncompared_writes,
             slow_writes,
+            slowest_seconds: AtomicU64::new(0),
             began: Instant::now(),
             sampled_until: AtomicU64::new(0),
             has_seen_s3: AtomicBool::new(false),
@@ -109,7 +112,13 @@ impl Warnings {
     #[cold]
     pub(crate) fn slow_writes(&self, count: u64, took: Duration, settle_after: Duration, client: IpAddr) {
         self.slow_writes.inc_by(count);
-        let subject = format!("{took:.1?} > {settle_after:?}");
+        let seconds = took.as_secs() + 1;
+        let before = self.slowest_seconds.fetch_max(seconds, Ordering::Relaxed);
+        if seconds > before {
+            // The operator needs the longest time, so it is logged at once.
+            self.kept.lock().retain(|warning| warning.kind != SLOW[0]);
+        }
+        let subject = format!("{}s > {settle_after:?}", seconds.max(before));
         self.warn(SLOW, Miss::without_rule(subject), client);
     }
 

@@ -104,3 +104,32 @@ fn a_slow_write_over_http_counts_and_slow_reads_and_slow_clients_do_not() {
         assert_told(&gate, true);
     }
 }
+
+#[test]
+fn the_warning_has_the_longest_time() {
+    let (_stub, gate) = start_with(Setup::default().settle_after("500ms"));
+    for seconds in [1, 6, 1] {
+        gate.send(put("/a/1", 33).field("x-stub-delay", seconds)).is_ok();
+    }
+    wait_for_metric(&gate, COUNTER, &[], 3.0);
+    let subject = warnings(&gate)[0]["subject"].as_str().unwrap().to_owned();
+    assert!(
+        subject.trim_end_matches("s > 500ms").parse::<u8>().unwrap() >= 6,
+        "{subject}"
+    );
+    gate.wait_for_log(&subject);
+}
+
+/// With the defaults of version 1, no answer comes later than `settle_after`.
+#[test]
+fn a_write_counts_if_response_timeout_ends_it() {
+    let impatient = |setup: Setup| setup.settle_after("").upstream("response_timeout: 3s");
+    let (_stub, gate) = start_with(impatient(Setup::default()));
+    gate.send(put("/a/1", 33).field("x-stub-hold", "ever"))
+        .is(504, "upstream-timeout");
+    assert_told(&gate, true);
+    let (server, gate) = redis::start_with(impatient(redis::setup(RULES)).upstream("proof: false"));
+    server.client().ask("CLIENT PAUSE 60000 WRITE");
+    Client::holder(&gate, 33).ask("SET orders:1 a");
+    assert_told(&gate, true);
+}

@@ -2,7 +2,7 @@
 //! if the client has left.
 
 use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::super::side::ClientSide;
 use super::super::spliced::Unread;
@@ -244,11 +244,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         if self.is_sent {
             let took = now.saturating_duration_since(self.request_moved_at);
             self.gate.metrics.upstream_seconds.observe(took);
-            if self.flight.as_ref().is_some_and(Flight::is_fenced_write) {
-                self.write_took = self
-                    .held_up_at
-                    .map_or(took, |at| at.saturating_duration_since(self.request_moved_at));
-            }
+            self.note_duration(took);
         }
         self.watch = None;
         if doubtful {
@@ -271,6 +267,16 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             self.conn = Some(conn);
         } else {
             self.core.pool.put(conn, now);
+        }
+    }
+
+    /// The backend has had the whole request for this time.
+    #[inline]
+    pub(super) fn note_duration(&mut self, took: Duration) {
+        if self.flight.as_ref().is_some_and(Flight::is_fenced_write) {
+            self.write_took = self
+                .held_up_at
+                .map_or(took, |at| at.saturating_duration_since(self.request_moved_at));
         }
     }
 

@@ -131,7 +131,7 @@ pub(crate) struct Exchange<'a, 'k, S> {
     pub(super) cut_reason: Option<CutReason>,
     /// When the answer first had to wait for the client. The time after that says nothing about the backend.
     held_up_at: Option<Instant>,
-    /// How long the backend took for a fenced write that it has answered. Otherwise zero.
+    /// How long the backend had a fenced write, until its answer or `response_timeout`. Otherwise zero.
     pub(super) write_took: Duration,
 }
 

@@ -208,6 +208,9 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             }
             Limit::Head if self.backend_still_reads() => Ok(()),
             Limit::Head | Limit::Body => {
+                if self.is_sent {
+                    self.note_duration(self.request_moved_at.elapsed());
+                }
                 let detail = "the backend's answer did not come within response_timeout";
                 Err(self.lose(Answer::new(Reason::UpstreamTimeout, detail)))
             }

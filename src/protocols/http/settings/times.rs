@@ -18,7 +18,7 @@ pub(super) fn imply(reader: &mut Reader, keys: &mut HttpUpstreamKeys) -> Duratio
     if settle_after < SETTLE_AFTER {
         let message = format!(
             "{} is less than its default ({settle_after:?} < {SETTLE_AFTER:?}): it must cover the longest time that the store \
-             works on one request; if that is never longer, set response_timeout to it too",
+             works on one request; leave it out, or set response_timeout to it too if no request can take longer",
             places.path("settle_after"),
         );
         reader.warn(places.value("settle_after"), message);

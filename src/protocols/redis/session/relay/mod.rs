@@ -66,6 +66,9 @@ impl<'a> Relay<'a> {
 
     /// Closes both connections.
     pub async fn close(mut self, end: End, mut recorded: Option<Recorded>) {
+        if end == End::Lost(Reason::UpstreamTimeout) {
+            self.note_timeout();
+        }
         let may_still_run = self.server.runs_until > Some(Instant::now());
         // The server's connection is closed before the flights end, so that no rest of a write is sent after
         // that.

@@ -209,6 +209,16 @@ impl<'a> Relay<'a> {
         }
     }
 
+    /// `response_timeout` is over, and the server may still work on the first command.
+    pub(super) fn note_timeout(&self) {
+        let is_write = |first: &&PendingReply<'_>| {
+            first.is_fenced_write() && !matches!(first.kind, ReplyKind::Blocking { .. })
+        };
+        if let Some(sent) = self.pending.first().filter(is_write).and_then(|first| first.sent) {
+            check_duration(&self.env, &self.server, 1, sent.elapsed());
+        }
+    }
+
     /// Notes a message, a confirmation, or another push of RESP3.
     fn note_unasked(&mut self, frame: &Frame) -> Result<(), End> {
         if let Some(kind) = frame.word().and_then(SubscriptionKind::of) {
