@@ -1,6 +1,7 @@
 //! With `store.id`, a gate serves only from the marks that have this id.
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt, chown};
 use std::process::Command;
 
 use regex::Regex;
@@ -187,4 +188,33 @@ fn only_init_with_strict_makes_the_marks_and_their_first_start_does_not_wait() {
             .err
             .contains("fencegate store create")
     );
+}
+
+#[test]
+fn root_leaves_new_marks_to_the_owner_of_their_folder() {
+    let (_stub, mut gate) = start_with(Setup::default());
+    let marks = gate.folder.path().join("second");
+    fs::create_dir(&marks).unwrap();
+    if chown(&marks, Some(4242), None).is_err() {
+        return crate::harness::skip("only root can give a folder away");
+    }
+    gate.setup.store = "{ path: second }".into();
+    says(&gate, "store create", 0, "id: ");
+    let files = fs::read_dir(marks).unwrap();
+    let owners: Vec<u32> = files
+        .map(|file| file.unwrap().metadata().unwrap().uid())
+        .collect();
+    assert_eq!(owners, [4242; 3]);
+}
+
+#[test]
+fn the_commands_name_the_cure_for_an_empty_prefix_and_for_a_restored_one() {
+    let mut etcd = Etcd::one();
+    let (_stub, mut gate, _) = identified(&prefix(&etcd, "all"));
+    let copy = etcd.path("copy");
+    etcd.snapshot(&copy);
+    etcd.restore(&copy, "another");
+    says(&gate, "store inspect", 0, "fencegate store adopt");
+    gate.setup.store = format!("{{ {} }}", prefix(&etcd, "all")("lost"));
+    says(&gate, "store adopt --reason lost", 1, "fencegate store create");
 }

@@ -39,6 +39,7 @@ pub(super) fn read(settings: &Settings) -> Result<Option<Snapshot>, Failed> {
     ];
     if let Some(made_in) = view.made_in.filter(|made_in| *made_in != view.cluster) {
         details.push(("made_in", made_in));
+        details.push(("restored", "no gate serves before `fencegate store adopt`".into()));
     }
     if reader.are_all_active() {
         details.push(("active", "all".into()));

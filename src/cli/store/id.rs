@@ -1,5 +1,7 @@
 //! How marks get their id: by `store identify`, `store create`, `init --strict`, or an import. An id never changes.
 
+use std::fs;
+use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::Path;
 
 use super::location::Location;
@@ -18,6 +20,9 @@ pub(super) fn identify(location: &Location, configured: Option<&MarksId>) -> Res
     }
     let id = configured.cloned().map_or_else(random, Ok)?;
     let held = id.give_to(&location.memos()?)?;
+    if let Location::File(folder) = location {
+        leave_to_owner(folder);
+    }
     let mut text = format!("{location}: the marks have the id {held}");
     match configured {
         Some(id) => id.check(FoundId::Id(held)).map_err(refusal(location))?,
@@ -66,7 +71,7 @@ pub(super) fn check_import(
     }
     match (MarksId::among(offered), held.as_ref().or(configured)) {
         (Some(offered), Some(wanted)) if offered != *wanted => Err(Failed::now(format!(
-            "{location}: nothing was changed, because the export has the id {offered}, and these marks are {wanted}. To unite \
+            "{location}: nothing was changed, because the export has the id {offered}, and not {wanted}. To unite \
              two gates' marks, export them with --without-memos"
         ))),
         (None, Some(_)) if held.is_none() => {
@@ -92,6 +97,21 @@ pub(in crate::cli) fn prepare(folder: &Path, id: &MarksId) -> Result<(), Failed>
         location.import(&Whole::default(), &MemoEntries::new())?;
     }
     identify(&location, Some(id)).map(drop)
+}
+
+/// The gate's user could not open the files that root has made in its folder.
+fn leave_to_owner(folder: &Path) {
+    let Some(owner) = fs::metadata(folder).ok().filter(|about| about.uid() != 0) else {
+        return;
+    };
+    for file in ["marks", "lock", "memo-id"].map(|name| folder.join(name)) {
+        if file
+            .symlink_metadata()
+            .is_ok_and(|about| about.uid() == 0 && about.nlink() == 1)
+        {
+            let _only_root_may = lchown(file, Some(owner.uid()), Some(owner.gid()));
+        }
+    }
 }
 
 fn random() -> Result<MarksId, Failed> {

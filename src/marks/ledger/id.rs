@@ -27,9 +27,9 @@ pub(crate) enum FoundId {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WrongMarks {
     #[error(
-        "there are no marks here, but store.id says that they exist. Without them, old tokens would be accepted. Mount their \
-         volume, or correct the place under `store`. If they are lost, stop all holders, also paused ones, and run: fencegate \
-         store create -c FILE"
+        "there are no marks here, but store.id says that they exist. Without them, old tokens would be accepted. Check the \
+         place under `store`, and the volume of a folder. If they are lost, stop all holders, also paused ones, and \
+         run as the gate's user: fencegate store create -c FILE"
     )]
     Missing,
     #[error(

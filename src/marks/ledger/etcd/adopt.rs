@@ -149,7 +149,8 @@ pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, Open
         }
         let Some(marker) = &seen.marker else {
             return Err(OpenError::Failed(format!(
-                "there is no marker at {:?}: the prefix was never used, and there is nothing to adopt",
+                "there is no marker at {:?}: the prefix is empty, and there is nothing to adopt. If its marks are lost, stop all \
+                 gates and holders, and run `fencegate store create`",
                 keys.marker()
             )));
         };

@@ -110,7 +110,7 @@ impl History {
         match (&self.identity, found) {
             (Some(_), None) => {
                 return Trust::Untrusted(
-                    "the keys of the prefix are gone; if somebody removed them on purpose, start all instances again"
+                    "the keys of the prefix are gone; stop all gates and holders, and begin anew with `fencegate store create`"
                         .to_owned(),
                 );
             }

@@ -66,7 +66,7 @@ pub enum OpenError {
 /// The one safe way out if the marks can't be read: with an older copy of them, the gate would admit stale
 /// tokens.
 pub(super) const WAY_OUT: &str = "repair the disk; or, once no client holds a lock from before or the token \
-     source has been raised above every token ever issued, move the folder away and start with an empty one \
+     source has been raised above every token ever issued, move the folder away and run `fencegate store create` \
      (never put back an older copy: it would admit stale tokens)";
 
 /// What went wrong with the store's file.
