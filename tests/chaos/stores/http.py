@@ -33,6 +33,8 @@ events {{ worker_connections 1000; }}
 http {{
     log_format order '$msec $request_method $uri $status $http_number';
     access_log {ACCESS_LOG} order;
+    # Otherwise nginx answers writes during its stop, and ends before it has logged them.
+    lingering_close off;
     {" ".join(f"{kind}_temp_path {FOLDER}/{kind};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))}
     server {{ listen {SERVER_PORT}; root {FOLDER}; dav_methods PUT; }}
 }}
