@@ -11,7 +11,7 @@ mod config_tcp;
 mod config_urls;
 mod demo;
 mod documents;
-mod embed;
+pub mod embed;
 mod examples;
 mod history;
 mod install;

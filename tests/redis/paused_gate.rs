@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::Command;
 use std::time::Duration;
 
+use crate::command_line::embed::example;
 use crate::harness::backends::installed;
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::{Gate, Setup, wait_until};
@@ -105,6 +106,19 @@ fn with_version_1_the_gate_lives_and_its_writes_land() {
     scene.overtake(scene.paused.pid());
     wait_until("the late writes", || scene.has_late_writes());
     wait_active(&scene.paused);
+}
+
+#[test]
+fn an_embedded_gate_never_ends_its_program() {
+    let Some(program) = example() else { return };
+    let scene = Scene::new("all", |setup| Setup {
+        program: program.clone(),
+        // The example takes only the file, without `serve -c`.
+        wrapper: vec!["sh", "-c", "exec \"$0\" \"$3\""],
+        ..setup
+    });
+    scene.overtake(scene.paused.pid());
+    insist(&scene.paused, 34);
 }
 
 #[test]

@@ -109,6 +109,8 @@ def follow(example):
         example.wait_for("$S3 --fail $URL/")
     with check("a gate is process 1, has no privileges, and can't change its files"):
         assert_confined(example)
+    with check("a gate that is paused past its lease dies, and the engine starts it again"):
+        assert_dies_in_a_pause(example)
     for command, comment in commands:
         with check(f"{command}  # {comment}" if comment else command):
             assert_promise(example, command, comment)
@@ -142,6 +144,15 @@ def assert_confined(example):
     found = example.run(f'docker compose exec gate-2 sh -c "{look}"')
     for wanted in [r"Name:\sfencegate", r"Uid:\s10001", r"CapBnd:\s0{16}", r"NoNewPrivs:\s1", r" / \w+ ro,"]:
         assert re.search(wanted, found), f"{wanted} is not in:\n{found}"
+
+
+def assert_dies_in_a_pause(example):
+    container = example.run(f"{example.engine} ps --quiet --filter name=gate-2").strip()
+    [lease] = re.findall(r"(?m)^ +owner_ttl: \D*(\d+)s", (debian.CHECKOUT / "config/compose/fencegate.yaml").read_text())
+    example.run(f"{example.engine} pause {container}; sleep {int(lease) + 3}; {example.engine} unpause {container}")
+    example.wait_for(f"{example.engine} inspect --format '{{{{.RestartCount}}}}' {container} | grep -x 1")
+    example.wait_for("docker compose exec gate-2 fencegate health --ready -c /etc/fencegate/fencegate.yaml")
+    example.wait_for("docker compose exec gate-1 fencegate fences gates -c /etc/fencegate/fencegate.yaml > gates && ! grep retired gates")
 
 
 def assert_wait(example, killed_at):
