@@ -218,12 +218,14 @@ impl Watch<'_> {
     pub(super) async fn while_looking<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
+            // Also before the first sleep: on an overloaded machine, the work can end first each time.
+            self.look();
             let left = self.validity.until().since(boot_now());
             let slice = if left.is_zero() { SLICE } else { left.min(SLICE) };
             tokio::select! {
                 biased;
                 out = &mut work => return out,
-                () = tokio::time::sleep(slice) => self.look(),
+                () = tokio::time::sleep(slice) => {}
             }
         }
     }
@@ -361,3 +363,33 @@ impl Renewal<'_> {
 const SLICE: Duration = Duration::from_millis(100);
 /// How often after a long lapse etcd may answer, and the renewal still fail, before the tenure is given up.
 const LAST_CHANCES: u8 = 3;
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::future::ready;
+    use std::time::Duration;
+
+    use super::{Lease, Tenure, Watch};
+    use crate::base::Moment;
+    use crate::decide::owner::{Revision, Turn, Validity};
+
+    /// On an overloaded machine, each request to etcd has timed out by the time that the thread runs again.
+    #[tokio::test]
+    async fn a_lapse_is_told_although_the_work_always_ends_first() {
+        let ttl = Duration::from_millis(1);
+        let validity = Validity::granted(Moment(0), ttl);
+        let lease = Lease { id: 1, ttl };
+        let tenure = Tenure::new("gate".into(), lease, Revision(1), validity.until(), ttl);
+        let told = RefCell::new(Vec::new());
+        let mut watch = Watch {
+            tenure: &tenure,
+            validity,
+            tell: &|turn| told.borrow_mut().push(turn),
+        };
+        for _ in 0..3 {
+            watch.while_looking(ready(())).await;
+        }
+        assert_eq!(*told.borrow(), [Turn::Lapsed]);
+    }
+}
