@@ -8,7 +8,17 @@ from dataclasses import dataclass
 from enum import Enum
 from itertools import accumulate
 
-from records import Calm, Effect, Hiccup, Order, Outcome, Request, Reset, family_of
+from records import (
+    Calm,
+    Effect,
+    Exit,
+    Hiccup,
+    Order,
+    Outcome,
+    Request,
+    Reset,
+    family_of,
+)
 
 # The stores round their times to milliseconds.
 ROUNDING = 0.002
@@ -29,6 +39,8 @@ class Kind(Enum):
     SLOW_MACHINE = "long wait, but etcd or a store was slow without a fault"
     # No violation: the promise holds only for a store that needs less than `settle_after`.
     SLOW_STORE = "late write, but the store took longer than settle_after"
+    # No violation: with version 2, a gate must die if it is paused past its lease.
+    PAUSED_MACHINE = "gate killed, but the machine had paused the run"
 
 
 @dataclass(frozen=True)
@@ -154,6 +166,14 @@ def long_waits(calm: Calm, bound: float) -> Iterator[Finding]:
         if recovery.seconds > bound or not recovery.is_served:
             is_stuck = longest_quiet(recovery.began, recovery.ended, calm.hiccups) > bound
             yield Finding(Kind.STUCK if is_stuck else Kind.SLOW_MACHINE, f"after {calm.last_fault}, {recovery}")
+
+
+def crashes(exits: Iterable[Exit], pauses: Sequence[Hiccup], grace: float) -> Iterator[Finding]:
+    """A gate has `grace` seconds to disarm its timer. Only a pause of the run in that time excuses its end."""
+    for end in exits:
+        was_paused = any(pause.began <= end.at <= pause.ended + grace for pause in pauses)
+        kind = Kind.PAUSED_MACHINE if end.may_be_by_timer and was_paused else Kind.CRASH
+        yield Finding(kind, f"{end.gate} has ended with the code {end.code}")
 
 
 def has_verdict(calm: Calm, bound: float) -> bool:

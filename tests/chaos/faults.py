@@ -70,7 +70,7 @@ class Fault:
             with self._shunned():
                 await self._last("gate frozen", gate.name)
             gate.tell(SIGCONT)
-            if gate.dies_when_paused and await gate.ends_within(KILL_GRACE) and gate.process.returncode == -SIGKILL:
+            if gate.dies_when_paused and await gate.ends_within(KILL_GRACE) and gate.may_have_died_by_timer:
                 self._note("frozen gate killed by its timer", gate.name)
                 await gate.start()
 

@@ -1,5 +1,6 @@
 """The gates: their configuration, and their processes."""
 
+import asyncio
 import json
 import signal
 import time
@@ -11,6 +12,7 @@ from typing import NamedTuple
 from etcd import Etcd
 from network import Host
 from process import Daemon, Failure, insist
+from records import Exit
 from setting import DATA, ETCD_PASSWORD, ETCD_USER, OWNER_TTL, PREFIX, SETTLE_AFTER
 from stores.store import Store
 
@@ -25,6 +27,9 @@ class Start(NamedTuple):
 
 
 class Gate(Daemon):
+    # The end of the present process.
+    exit: asyncio.Task[Exit]
+
     def __init__(self, host: Host, program: str, old: str | None, versions: list[int]) -> None:
         """With an old program, the gate is upgraded and rolled back in turns, at each start.
 
@@ -46,6 +51,10 @@ class Gate(Daemon):
     @property
     def dies_when_paused(self) -> bool:
         return self._starts[-1].version > 1
+
+    @property
+    def may_have_died_by_timer(self) -> bool:
+        return self.dies_when_paused and self.process.returncode == -signal.SIGKILL
 
     def start_before(self, moment: float) -> Start:
         return self._starts[bisect_right(self._starts, moment, key=lambda start: start.at) - 1]
@@ -79,6 +88,7 @@ class Gate(Daemon):
         self._starts.append(Start(time.time(), program, version))
         self.command = self.host.command(program, "serve", "-c", str(self.file))
         await super().start()
+        self.exit = asyncio.create_task(self._wait_for_exit())
         await insist(self._handles_signals)
 
     def panics(self) -> list[str]:
@@ -87,6 +97,10 @@ class Gate(Daemon):
 
     def _write(self, version: int) -> None:
         self.file.write_text(json.dumps({"version": version, **self._config}, indent=1))
+
+    async def _wait_for_exit(self) -> Exit:
+        code = await self.process.wait()
+        return Exit(self.name, time.time(), code, self.may_have_died_by_timer)
 
     async def _handles_signals(self) -> None:
         if self.process.returncode is None:

@@ -78,10 +78,20 @@ class Order:
 
 @dataclass(frozen=True)
 class Hiccup:
-    """A time without a fault in which etcd or a store was too slow, or away."""
+    """A time without a fault in which etcd, a store or the run itself was too slow, or away."""
 
     began: float
     ended: float
+
+
+@dataclass(frozen=True)
+class Exit:
+    """The end of a gate's process."""
+
+    gate: str
+    at: float
+    code: int
+    may_be_by_timer: bool
 
 
 @dataclass(frozen=True)

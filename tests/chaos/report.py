@@ -15,7 +15,7 @@ from world import World
 
 # For each kind of finding. The kept logs have all.
 SHOWN_MAX = 5
-EXCUSED = (Kind.SLOW_STORE, Kind.SLOW_MACHINE)
+EXCUSED = (Kind.SLOW_STORE, Kind.SLOW_MACHINE, Kind.PAUSED_MACHINE)
 
 
 def violations(findings: list[Finding]) -> list[Finding]:

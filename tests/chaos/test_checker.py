@@ -2,8 +2,8 @@
 
 import unittest
 
-from checker import Kind, Marks, check, has_verdict, long_waits
-from records import Calm, Effect, Hiccup, Order, Outcome, Recovery, Request, Reset
+from checker import Kind, Marks, check, crashes, has_verdict, long_waits
+from records import Calm, Effect, Exit, Hiccup, Order, Outcome, Recovery, Request, Reset
 
 SETTLE_AFTER = 2.0
 FORGET_AFTER = 20.0
@@ -355,6 +355,21 @@ class RecoveryTest(unittest.TestCase):
         self.calm.hiccups.extend(Hiccup(at, at + 1) for at in range(0, 100, 10))
         self.wait(0, 100, Outcome.REFUSED)
         self.expect(Kind.SLOW_MACHINE, is_decided=False)
+
+
+class Crashes(unittest.TestCase):
+    def kind(self, at: float, may_be_by_timer: bool = True) -> Kind:
+        [finding] = crashes([Exit("gate1", at, -9, may_be_by_timer)], [Hiccup(10, 15)], grace=2)
+        return finding.kind
+
+    def test_a_pause_excuses_a_kill_within_it_or_just_after_it(self) -> None:
+        self.assertEqual({self.kind(12), self.kind(16)}, {Kind.PAUSED_MACHINE})
+
+    def test_a_pause_at_another_time_excuses_nothing(self) -> None:
+        self.assertEqual({self.kind(9), self.kind(18)}, {Kind.CRASH})
+
+    def test_a_pause_excuses_no_other_end(self) -> None:
+        self.assertEqual(self.kind(12, may_be_by_timer=False), Kind.CRASH)
 
 
 if __name__ == "__main__":

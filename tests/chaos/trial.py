@@ -9,7 +9,7 @@ import sys
 import time
 import traceback
 from contextlib import suppress
-from signal import SIGTERM
+from signal import SIGKILL, SIGTERM
 
 import checker
 import health
@@ -28,12 +28,14 @@ from setting import (
     FAULTY_PERIOD,
     FORGET_AFTER,
     FULL_RUN,
+    KILL_GRACE,
     LOGS,
     LONG_RUN,
     RECOVERY_BOUND,
     SETTLE_AFTER,
 )
 from short_locks import ShortLocks
+from supervisor import Supervisor
 from world import World
 
 
@@ -42,6 +44,7 @@ class Trial:
         self.options = options
         self.world = World(options)
         self.journal = Journal()
+        self.supervisor = Supervisor(self.world)
         # A slow or absent server only hides the mistakes, because fewer writes get through.
         is_full = options.seconds >= FULL_RUN and not options.mistakes
         self.schedule = Schedule(self.world, self.journal, options.seed, is_full)
@@ -63,8 +66,10 @@ class Trial:
             findings.append(Finding(Kind.UNTESTED, "calm periods in which the machine was quick enough for a verdict"))
         orders = await self.world.orders()
         for gate in self.world.gates:
-            await self.world.revive(gate)
+            async with gate.turn:
+                await self.world.revive(gate)
             findings += [Finding(Kind.CRASH, f"{gate.name}: {line}") for line in gate.panics()]
+        findings += checker.crashes(self.world.exits, self.supervisor.pauses, KILL_GRACE)
         findings += self.world.findings + checker.check(self.journal.requests, orders, SETTLE_AFTER, self._marks())
         if self.options.seconds >= LONG_RUN:
             counts = report.coverage(self.world, self.journal)
@@ -98,12 +103,14 @@ class Trial:
 
     async def _start(self) -> None:
         await self.world.start()
+        self.supervisor.start()
         for gate in self.world.gates:
             shutil.copy(gate.file, LOGS)
         probe = asyncio.create_task(self.probes.start())
         while not probe.done():
-            if ended := [gate.name for gate in self.world.gates if gate.process.returncode is not None]:
-                raise Failure(f"{ended[0]} has ended before the first fault: see its log")
+            for gate in self.world.gates:
+                if gate.process.returncode not in (None, -SIGKILL):
+                    raise Failure(f"{gate.name} has ended before the first fault: see its log")
             await asyncio.wait([probe], timeout=0.2)
         if stuck := [recovery for recovery in probe.result() if not recovery.is_served]:
             raise Failure(f"the gates don't serve even without faults: {stuck[0]}")
@@ -131,12 +138,13 @@ class Trial:
 
     async def _mend(self) -> None:
         for gate in self.world.gates:
-            await self.world.revive(gate)
-            # The bound is for this build, also after what the last release has left.
-            if gate.is_old:
-                log(f"{gate.name} is upgraded")
-                await self.world.stop(gate, SIGTERM)
-                await gate.start()
+            async with gate.turn:
+                await self.world.revive(gate)
+                # The bound is for this build, also after what the last release has left.
+                if gate.is_old:
+                    log(f"{gate.name} is upgraded")
+                    await self.world.stop(gate, SIGTERM)
+                    await gate.start()
         await health.restore(self.world)
         log("all faults are mended")
 

@@ -11,7 +11,7 @@ from gates import Gate
 from network import Network
 from options import Options
 from process import Daemon, call, insist
-from records import Order
+from records import Exit, Order
 from setting import PATIENCE
 from stores import KINDS
 
@@ -31,6 +31,8 @@ class World:
         self.stores = [KINDS[name](self.network.add(name)) for name in options.stores]
         self.faults: Counter[str] = Counter()
         self.findings: list[Finding] = []
+        # The ends of gates that no fault has caused.
+        self.exits: list[Exit] = []
         self.repairing = asyncio.Lock()
 
     async def start(self) -> None:
@@ -42,9 +44,9 @@ class World:
         await asyncio.gather(*(gate.start() for gate in self.gates))
 
     async def revive(self, gate: Gate) -> None:
-        """Notes it if the gate has ended although no fault has ended it, and starts it again."""
+        """Notes it if the gate has ended although no fault has ended it, and starts it again. It needs the gate's turn."""
         if gate.process.returncode is not None:
-            self.findings.append(Finding(Kind.CRASH, f"{gate.name} has ended with the code {gate.process.returncode}"))
+            self.exits.append(await gate.exit)
             await gate.start()
 
     async def stop(self, gate: Gate, signal: Signals) -> None:
