@@ -2,20 +2,32 @@ package io.fencegate;
 
 import java.util.Map;
 
-/** What all threads of one call share: its tokens, and its failure. An inner call without a new lock is the same call. */
+/** What all threads of one call share: its tokens, its commits and its failure. An inner call without a new lock is the same call. */
 final class Call {
+    /** The call whose work has started this one, or null. It counts these commits as its own. */
+    private final Call caller;
+    /** The caller, if this call has all its tokens too. */
     private final Call outer;
     private final Tokens tokens;
+    private final boolean isTest;
     private volatile RuntimeException failure;
+    private long commits;
+    private int commitsInFlight;
 
-    Call(Call outer, Map<String, Long> added) {
-        this.outer = outer;
-        this.tokens = new Tokens(outer == null ? null : outer.tokens, added);
-        this.failure = outer == null ? null : outer.failure;
+    Call(Call caller, boolean hasTokensOfCaller, Map<String, Long> tokens, boolean isTest) {
+        this.caller = caller;
+        this.outer = hasTokensOfCaller ? caller : null;
+        this.tokens = new Tokens(tokens);
+        this.isTest = isTest;
     }
 
     Tokens tokens() {
         return tokens;
+    }
+
+    /** In test mode, no token goes to a store. */
+    boolean isTest() {
+        return isTest;
     }
 
     boolean isWithin(Call other) {
@@ -23,17 +35,47 @@ final class Call {
     }
 
     /**
-     * What the call will throw, or null. A failed call sends no more work. Otherwise its caller would see a refusal,
+     * Why the call has failed, or null. A failed call sends no more work. Otherwise its caller would see a refusal,
      * and repeat work that was committed after it.
      */
     RuntimeException failure() {
-        return failure;
+        return failure == null && outer != null ? outer.failure() : failure;
     }
 
     /** The first failure counts. But a commit that may be written is more important than a refusal. */
     synchronized void fail(RuntimeException error) {
-        if (failure == null || failure instanceof FencedException && error instanceof CommitUnknownException) {
+        if (failure == null || error instanceof CommitUnknownException && !(failure instanceof CommitUnknownException)) {
             failure = error;
         }
+    }
+
+    /**
+     * Announces a commit that may write. Check {@link #failure} after this, and then send the commit.
+     * A thread that ends the call uses the opposite order, so one of the two sees the other.
+     */
+    synchronized void beginCommit() {
+        commitsInFlight++;
+        if (caller != null) {
+            caller.beginCommit();
+        }
+    }
+
+    /** Follows each {@link #beginCommit}. The argument is false only if the store has certainly not committed. */
+    synchronized void endCommit(boolean mayBeWritten) {
+        commitsInFlight--;
+        if (mayBeWritten) {
+            commits++;
+        }
+        if (caller != null) {
+            caller.endCommit(mayBeWritten);
+        }
+    }
+
+    synchronized long commits() {
+        return commits;
+    }
+
+    synchronized boolean hasCommittedSince(long earlierCommits) {
+        return commits > earlierCommits || commitsInFlight > 0;
     }
 }

@@ -13,20 +13,30 @@ import javax.sql.DataSource;
  */
 public final class FencedDataSource implements DataSource {
     private final DataSource pool;
+    private final boolean isTest;
 
     /** Wraps a pool whose connections lead to a gate. The caller still closes the pool. */
     public FencedDataSource(DataSource pool) {
+        this(pool, TestLocks.areChosen());
+    }
+
+    private FencedDataSource(DataSource pool, boolean isTest) {
         this.pool = Objects.requireNonNull(pool, "pool");
+        this.isTest = isTest;
+    }
+
+    FencedDataSource inTestMode() {
+        return new FencedDataSource(pool, true);
     }
 
     @Override
     public Connection getConnection() throws SQLException {
-        return JdbcProxy.wrap(pool.getConnection());
+        return JdbcProxy.wrap(pool.getConnection(), isTest);
     }
 
     @Override
     public Connection getConnection(String user, String password) throws SQLException {
-        return JdbcProxy.wrap(pool.getConnection(user, password));
+        return JdbcProxy.wrap(pool.getConnection(user, password), isTest);
     }
 
     @Override

@@ -1,6 +1,9 @@
 package io.fencegate;
 
-/** A transaction was refused, and nothing of it is written. Earlier transactions of the call stay committed. */
+/**
+ * A transaction was refused, and nothing of it is written. With {@code STALE_TOKEN} and {@code UNAVAILABLE}, the whole call has
+ * committed no write. With other reasons, its earlier transactions stay committed.
+ */
 public final class FencedException extends RuntimeException {
     private static final long serialVersionUID = 1;
 

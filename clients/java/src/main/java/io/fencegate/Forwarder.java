@@ -3,10 +3,24 @@ package io.fencegate;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
+import java.lang.reflect.Modifier;
 import java.lang.reflect.Proxy;
+import java.util.LinkedHashSet;
+import java.util.Set;
+import java.util.stream.Stream;
 
 /** The base of a proxy that passes most methods on to one object. A proxy is equal only to itself. */
 abstract class Forwarder implements InvocationHandler {
+    /** The public interfaces of a class that a proxy of this library can have. */
+    private static final ClassValue<Set<Class<?>>> INTERFACES = new ClassValue<>() {
+        @Override
+        protected Set<Class<?>> computeValue(Class<?> type) {
+            Set<Class<?>> found = new LinkedHashSet<>(type.getSuperclass() == null ? Set.of() : get(type.getSuperclass()));
+            Stream.of(type.getInterfaces()).filter(Forwarder::canImplement).forEach(found::add);
+            return found;
+        }
+    };
+
     final Object target;
 
     Forwarder(Object target) {
@@ -37,5 +51,26 @@ abstract class Forwarder implements InvocationHandler {
 
     final <T> T proxy(Class<T> type) {
         return type.cast(Proxy.newProxyInstance(Forwarder.class.getClassLoader(), new Class<?>[] {type}, this));
+    }
+
+    /** Also has the target's other interfaces, because applications cast to those of their driver or pool. */
+    final <T> T proxyLikeTarget(Class<T> type) {
+        Set<Class<?>> types = new LinkedHashSet<>();
+        types.add(type);
+        for (Class<?> other : INTERFACES.get(target.getClass())) {
+            if (!other.getName().startsWith("java.sql.") && !other.isAssignableFrom(type)) {
+                types.add(other);
+            }
+        }
+        return type.cast(Proxy.newProxyInstance(Forwarder.class.getClassLoader(), types.toArray(Class<?>[]::new), this));
+    }
+
+    private static boolean canImplement(Class<?> type) {
+        try {
+            return Modifier.isPublic(type.getModifiers()) && !type.isSealed() && type.getModule().isExported(type.getPackageName())
+                && Class.forName(type.getName(), false, Forwarder.class.getClassLoader()) == type;
+        } catch (ClassNotFoundException invisible) {
+            return false;
+        }
     }
 }

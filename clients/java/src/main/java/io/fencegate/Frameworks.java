@@ -1,20 +1,18 @@
 package io.fencegate;
 
-import org.springframework.transaction.support.TransactionSynchronizationManager;
-
 /** Says which optional frameworks the application has. Java loads their classes only when a line that needs them runs. */
 final class Frameworks {
     static final boolean HIBERNATE = has("org.hibernate.Session");
     static final boolean SPRING_ORM = has("org.springframework.orm.jpa.EntityManagerHolder");
     static final boolean SPRING_JDBC = has("org.springframework.jdbc.datasource.DelegatingDataSource");
-    private static final boolean SPRING_TX = has("org.springframework.transaction.support.TransactionSynchronizationManager");
+    static final boolean SPRING_TX = has("org.springframework.transaction.support.TransactionSynchronizationManager");
 
     private Frameworks() {
     }
 
     /** Also true for a transaction that has no connection yet. */
     static boolean isInSpringTransaction() {
-        return SPRING_TX && TransactionSynchronizationManager.isActualTransactionActive();
+        return SPRING_TX && SpringState.isOpen();
     }
 
     private static boolean has(String name) {

@@ -23,27 +23,42 @@ final class JdbcProxy extends Forwarder {
     private final JdbcProxy parent;
     private final Object self;
     /** Of a prepared statement, or of a batch. */
-    private SqlKind kind;
+    private Sql sql;
+    /** The call in which the rows of this statement or result set were read, or null. */
+    private Call readIn;
 
-    private JdbcProxy(Object target, Class<?> type, SqlTransaction transaction, JdbcProxy parent, SqlKind kind) {
+    private JdbcProxy(Object target, Class<?> type, SqlTransaction transaction, JdbcProxy parent, Sql sql) {
         super(target);
         this.transaction = transaction;
         this.parent = parent;
-        this.kind = kind;
-        this.self = proxy(type);
+        this.sql = sql;
+        this.readIn = parent != null && parent.self instanceof Statement ? parent.readIn : Scope.call();
+        this.self = proxyLikeTarget(type);
     }
 
     /** Leaves a connection alone if it comes from another fenced DataSource. */
-    static Connection wrap(Connection connection) throws SQLException {
-        try {
-            if (connection.isWrapperFor(Fenced.class)) {
-                return connection;
-            }
-        } catch (SQLException error) {
-            connection.close();
-            throw error;
+    static Connection wrap(Connection connection, boolean isTest) {
+        if (isFenced(connection)) {
+            return connection;
         }
-        return (Connection) new JdbcProxy(connection, Connection.class, new SqlTransaction(connection), null, SqlKind.PLAIN).self;
+        return (Connection) new JdbcProxy(connection, Connection.class, new SqlTransaction(connection, isTest), null, Sql.WRITE).self;
+    }
+
+    static SqlTransaction transactionOf(Connection fenced) throws SQLException {
+        return fenced.unwrap(Fenced.class).transaction();
+    }
+
+    /** False if unknown. */
+    static boolean hasCompleted(Connection connection) throws SQLException {
+        return isFenced(connection) && transactionOf(connection).hasCompleted();
+    }
+
+    private static boolean isFenced(Connection connection) {
+        try {
+            return connection.isWrapperFor(Fenced.class);
+        } catch (SQLException unsupported) {
+            return false;
+        }
     }
 
     @Override
@@ -64,6 +79,7 @@ final class JdbcProxy extends Forwarder {
             case "close" -> transaction.close();
             case "rollback" -> {
                 if (arguments != null) {
+                    transaction.forgetSettings();
                     return forward(method, arguments);
                 }
                 transaction.rollback();
@@ -79,15 +95,25 @@ final class JdbcProxy extends Forwarder {
         return switch (method.getName()) {
             case "execute", "executeQuery", "executeUpdate", "executeLargeUpdate", "executeBatch", "executeLargeBatch" ->
                 execute(method, arguments);
-            case "insertRow", "updateRow", "deleteRow", "refreshRow" -> transaction.run(SqlKind.PLAIN, () -> forward(method, arguments));
+            case "insertRow", "updateRow", "deleteRow" -> transaction.run(Sql.WRITE, () -> forward(method, arguments));
+            case "refreshRow" -> transaction.run(Sql.READ, () -> forward(method, arguments));
+            case "next", "previous", "first", "last", "absolute", "relative" -> {
+                requireFreshRows();
+                yield forward(method, arguments);
+            }
             case "addBatch" -> {
                 if (arguments != null) {
-                    kind = kind.inBatchWith(SqlKind.of((String) arguments[0]));
+                    sql = sql.inBatchWith(Sql.of((String) arguments[0]));
                 }
                 yield forward(method, arguments);
             }
-            // A rollback to a savepoint would undo a later token. In the other methods, a driver may send a query of its own.
-            case "setSavepoint", "getSchema", "createArrayOf", "getParameterMetaData", "setObject", "setArray", "setBlob", "setClob" -> {
+            // A rollback to a savepoint would undo a later token.
+            case "setSavepoint" -> {
+                transaction.expect(SqlEffect.LOCKS);
+                yield forward(method, arguments);
+            }
+            // In these methods, a driver may send a query of its own.
+            case "getSchema", "createArrayOf", "getParameterMetaData", "setObject", "setArray", "setBlob", "setClob" -> {
                 transaction.presentEarly();
                 yield forward(method, arguments);
             }
@@ -98,19 +124,39 @@ final class JdbcProxy extends Forwarder {
                 yield forward(method, arguments);
             }
             case "isWrapperFor" -> arguments[0] == Fenced.class || is(arguments[0]) || (Boolean) forward(method, arguments);
-            case "unwrap" -> is(arguments[0]) ? self : unwrap(method, arguments);
-            default -> self instanceof DatabaseMetaData && method.getReturnType() == ResultSet.class
-                ? transaction.run(SqlKind.PLAIN, () -> forward(method, arguments))
-                : forward(method, arguments);
+            case "unwrap" -> {
+                if (arguments[0] == Fenced.class) {
+                    yield (Fenced) () -> transaction;
+                }
+                yield is(arguments[0]) && isStandard((Class<?>) arguments[0]) ? self : passToDriver(method, arguments);
+            }
+            default -> {
+                if (self instanceof DatabaseMetaData && method.getReturnType() == ResultSet.class) {
+                    yield transaction.run(Sql.READ, () -> forward(method, arguments));
+                }
+                yield isStandard(method.getDeclaringClass()) ? forward(method, arguments) : passToDriver(method, arguments);
+            }
         };
+    }
+
+    private void requireFreshRows() throws SQLException {
+        Call call = Scope.call();
+        if (call != null && (readIn == null || !readIn.isWithin(call))) {
+            throw new SQLException("This query began before the lock, so its rows may be old. Run it inside the call.",
+                SqlTransaction.INVALID_STATE);
+        }
     }
 
     private Object execute(Method method, Object[] arguments) throws Throwable {
         Statement statement = (Statement) target;
-        SqlKind executed = arguments == null ? kind : SqlKind.of((String) arguments[0]);
+        Sql executed = arguments == null ? sql : Sql.of((String) arguments[0]);
         if (arguments == null && !(self instanceof PreparedStatement)) {
-            kind = SqlKind.PLAIN;
+            sql = Sql.WRITE;
         }
+        if (transaction.skips(executed, self instanceof PreparedStatement) && method.getName().equals("execute")) {
+            return false;
+        }
+        readIn = Scope.call();
         // The commit after the statement would close a cursor, so the driver must fetch all rows at once.
         int fetchSize = transaction.commitsEachStatement() ? statement.getFetchSize() : 0;
         if (fetchSize != 0) {
@@ -125,11 +171,11 @@ final class JdbcProxy extends Forwarder {
         }
     }
 
-    private Object unwrap(Method method, Object[] arguments) throws Throwable {
+    private Object passToDriver(Method method, Object[] arguments) throws Throwable {
         if (transaction.commitsEachStatement()) {
             throw new SQLException("In autocommit, the driver's own object would send no token. Call unwrap inside a transaction.");
         }
-        transaction.presentEarly();
+        transaction.expect(SqlEffect.WRITES);
         return forward(method, arguments);
     }
 
@@ -145,7 +191,7 @@ final class JdbcProxy extends Forwarder {
         if (!WRAPPED.contains(type)) {
             return result;
         }
-        SqlKind prepared = PreparedStatement.class.isAssignableFrom(type) ? SqlKind.of((String) arguments[0]) : SqlKind.PLAIN;
+        Sql prepared = arguments != null && arguments[0] instanceof String text && type != ResultSet.class ? Sql.of(text) : Sql.WRITE;
         return new JdbcProxy(result, type, transaction, this, prepared).self;
     }
 
@@ -157,7 +203,12 @@ final class JdbcProxy extends Forwarder {
         return ((Class<?>) type).isInstance(self);
     }
 
+    private static boolean isStandard(Class<?> type) {
+        return type.getName().startsWith("java.");
+    }
+
     /** Other wrappers pass on {@code isWrapperFor}, so this type finds a proxy below them. */
     private interface Fenced {
+        SqlTransaction transaction();
     }
 }

@@ -17,6 +17,7 @@ final class Refusals {
     private static final Set<String> GATE_STATES = Set.of("ZF001", "57P03", "08P01", "45000");
     /** The classes of SQLSTATE with which a server says that it has not committed. */
     private static final Pattern NOT_COMMITTED = Pattern.compile("(?!40003)(0A|2.|40|42|44|45|55|P0)...");
+    private static final Set<Reason> PASSING = Set.of(Reason.STALE_TOKEN, Reason.UNAVAILABLE);
     private static final int MYSQL_UNKNOWN_VARIABLE = 1193;
     private static final int CAUSES_MAX = 32;
 
@@ -34,6 +35,19 @@ final class Refusals {
                 if (words.lookingAt()) {
                     return refusal(words.group(1), error.getMessage(), thrown);
                 }
+            }
+        }
+        return null;
+    }
+
+    /** The exception or cause after which the manual advises a new call. */
+    static RuntimeException invitingRetry(Throwable thrown) {
+        for (Throwable cause : causes(thrown)) {
+            if (cause instanceof LockUnavailableException busy) {
+                return busy;
+            }
+            if (cause instanceof FencedException refusal && PASSING.contains(refusal.reason())) {
+                return refusal;
             }
         }
         return null;

@@ -1,79 +1,107 @@
 package io.fencegate;
 
 import java.util.ArrayDeque;
-import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Deque;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.SortedSet;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
-import java.util.concurrent.locks.Lock;
-import java.util.concurrent.locks.ReentrantLock;
 
 /** The time that one thread spends in a call. No transaction and no unsaved change may cross its start or its end. */
 final class Scope {
     /** Not inheritable, because a pool's thread lives longer than the call that has started it. */
     private static final ThreadLocal<Scope> INNERMOST = new ThreadLocal<>();
-    private static final long TURN_SECONDS_MAX = 120;
 
     private final Scope outer = innermost();
     private final Call call;
+    private final Map<String, Claim> claims;
+    /** The claims that end with this scope, the last one first. */
+    private final Collection<Claim> taken;
+    /** The call's commits that a retry of this scope wouldn't repeat. */
+    private final long earlierCommits;
+    /** A test's own transaction is open around this scope. The stores and the ORM then see no call. */
+    private final boolean isInTestTransaction;
     private final boolean changesTokens;
-    private final Collection<Locks.Held> held;
-    /** A mutex for each of the call's names. Inner calls on several threads share a token, so the gate can't keep them apart. */
-    private final Map<String, Lock> turns;
     private volatile boolean ended;
 
-    private Scope(Call call, Collection<Locks.Held> held, Map<String, Lock> turns) {
+    private Scope(Call call, Map<String, Claim> claims, Collection<Claim> taken, long earlierCommits, boolean isInTestTransaction) {
         this.call = call;
-        this.held = held;
-        this.turns = turns;
-        this.changesTokens = call != call();
+        this.claims = claims;
+        this.taken = taken;
+        this.earlierCommits = earlierCommits;
+        this.isInTestTransaction = isInTestTransaction;
+        this.changesTokens = callAtStores(this) != call();
         if (changesTokens && call != null && Frameworks.HIBERNATE) {
             OrmSession.ofThread().forEach(OrmSession::detachAll);
         }
         INNERMOST.set(this);
     }
 
-    /** The call that this thread is in, or null. */
+    /** The call that this thread's work at the stores belongs to, or null. */
     static Call call() {
+        return callAtStores(innermost());
+    }
+
+    /** This thread's tokens, or null. */
+    static Tokens tokens() {
         Scope scope = innermost();
-        return scope == null ? null : scope.call;
+        return scope == null || scope.call == null ? null : scope.call.tokens();
+    }
+
+    /** Runs the library's own statements as if the thread were in no call. They need a connection of their own. */
+    static <T, E extends Exception> T outside(Fences.Work<T, E> work) throws E {
+        Scope hidden = INNERMOST.get();
+        INNERMOST.set(null);
+        try {
+            return work.run();
+        } finally {
+            INNERMOST.set(hidden);
+        }
     }
 
     /** Enters the call of another scope. With null, the thread has no tokens. */
     static Scope join(Scope origin) {
-        Call call = origin == null ? null : origin.call;
-        if (call != call()) {
-            requireNothingPending();
+        if (callAtStores(origin) != call()) {
+            Pending.requireNone();
         }
-        return new Scope(call, List.of(), origin == null ? Map.of() : origin.turns);
+        return origin == null
+            ? new Scope(null, Map.of(), List.of(), 0, false)
+            : new Scope(origin.call, origin.claims, List.of(), origin.earlierCommits, origin.isInTestTransaction);
     }
 
     /** Takes the locks that the thread's call doesn't have, and this thread's turn for the others. */
     static Scope lock(SortedSet<String> names, Locks locks) {
+        return open(names, locks, claims());
+    }
+
+    /** Takes the locks that this thread doesn't hold itself. The new call leaves carried tokens behind, because they may be stale. */
+    static Scope lockForThread(SortedSet<String> names, Locks locks) {
+        Map<String, Claim> own = new HashMap<>(claims());
+        own.values().removeIf(Claim::isCarried);
+        return open(names, locks, own.keySet().containsAll(names) ? claims() : own);
+    }
+
+    private static Scope open(SortedSet<String> names, Locks locks, Map<String, Claim> kept) {
         Scope outer = innermost();
-        Map<String, Lock> turns = new HashMap<>(outer == null ? Map.of() : outer.turns);
-        if (!turns.keySet().containsAll(names)) {
-            requireNothingPending();
+        Call caller = outer == null ? null : outer.call;
+        boolean isTest = locks instanceof TestLocks;
+        boolean isInTestTransaction = isTest && (caller == null ? Pending.hasTransaction() : outer.isInTestTransaction);
+        boolean isNewCall = !kept.keySet().containsAll(names);
+        if (isNewCall && !isInTestTransaction) {
+            Pending.requireNone();
         }
-        Deque<Locks.Held> held = new ArrayDeque<>();
-        Map<String, Long> added = new HashMap<>();
+        Map<String, Claim> claims = new HashMap<>(kept);
+        Deque<Claim> taken = new ArrayDeque<>();
         try {
             for (String name : names) {
-                // A new mutex, because this scope may wait for tasks that it has carried.
-                Lock turn = turns.put(name, new ReentrantLock(true));
-                held.push(acquire(turn == null ? locks : same -> awaitTurn(turn), name));
-                if (turn == null) {
-                    added.put(name, held.element().token());
-                }
+                taken.push(Claim.take(name, locks, kept.get(name)));
+                claims.put(name, taken.element());
             }
-            return new Scope(added.isEmpty() ? call() : new Call(call(), added), held, turns);
+            Call call = isNewCall ? new Call(caller, kept.size() == claims().size(), tokensOf(claims), isTest) : caller;
+            return new Scope(call, claims, taken, call.commits(), isInTestTransaction);
         } catch (RuntimeException | Error error) {
-            held.forEach(lock -> release(lock.release()));
+            taken.forEach(Claim::release);
             throw error;
         }
     }
@@ -92,16 +120,16 @@ final class Scope {
 
     /** Releases the locks. Throws if the caller must see something else than {@code thrown}, which may be null. */
     void end(Throwable thrown) {
-        List<RuntimeException> leftovers = new ArrayList<>();
+        List<RuntimeException> leftovers = List.of();
         try {
             // A user of ShedLock may unlock on another thread, or in any order.
             if (changesTokens && innermost() == this) {
-                dropPending(leftovers);
+                leftovers = Pending.drop();
             }
         } finally {
             ended = true;
             INNERMOST.set(innermost());
-            held.forEach(lock -> release(lock.release()));
+            taken.forEach(Claim::release);
         }
         RuntimeException failure = failure(thrown);
         if (failure != null) {
@@ -120,7 +148,7 @@ final class Scope {
         boolean interrupted = Thread.interrupted();
         try {
             lock.close();
-        } catch (Exception error) {
+        } catch (Exception | LinkageError error) {
             interrupted |= error instanceof InterruptedException;
             System.getLogger("io.fencegate").log(System.Logger.Level.WARNING, "A lock was not released. It may have expired: " + error);
         }
@@ -136,12 +164,27 @@ final class Scope {
         RuntimeException failure = call.failure();
         if (failure == null) {
             // The refusal may have hit a login, an unwrapped connection, or a thread without the token.
-            return thrown == null ? null : Refusals.inSql(thrown);
-        }
-        if (thrown != null && !Refusals.causes(thrown).contains(failure)) {
+            failure = Refusals.inSql(thrown);
+        } else if (thrown instanceof AlreadyCommittedException && Refusals.invitingRetry(failure) != null) {
+            return null;
+        } else if (thrown != null && !Refusals.causes(thrown).contains(failure)) {
             failure.addSuppressed(thrown);
         }
-        return failure;
+        Throwable leaving = failure == null ? thrown : failure;
+        return wouldRepeatCommit(leaving) ? new AlreadyCommittedException(leaving) : failure;
+    }
+
+    private boolean wouldRepeatCommit(Throwable leaving) {
+        RuntimeException invitation = Refusals.invitingRetry(leaving);
+        if (invitation == null) {
+            return false;
+        }
+        boolean endsCall = changesTokens && !taken.isEmpty();
+        if (endsCall && !call.hasCommittedSince(earlierCommits)) {
+            // The caller may try again, so no carried task may commit from now on.
+            call.fail(invitation);
+        }
+        return call.hasCommittedSince(earlierCommits);
     }
 
     static Scope innermost() {
@@ -152,51 +195,18 @@ final class Scope {
         return scope;
     }
 
-    private static Locks.Held acquire(Locks locks, String name) {
-        try {
-            if (Thread.interrupted()) {
-                throw new InterruptedException();
-            }
-            return locks.acquire(name);
-        } catch (InterruptedException error) {
-            Thread.currentThread().interrupt();
-            throw new LockUnavailableException(name, error);
-        } catch (Exception error) {
-            throw new LockUnavailableException(name, error);
-        }
+    private static Call callAtStores(Scope scope) {
+        return scope == null || scope.isInTestTransaction ? null : scope.call;
     }
 
-    private static Locks.Held awaitTurn(Lock turn) throws InterruptedException, TimeoutException {
-        if (!turn.tryLock(TURN_SECONDS_MAX, TimeUnit.SECONDS)) {
-            throw new TimeoutException("Another thread of this call still had it after " + TURN_SECONDS_MAX + " s.");
-        }
-        return new Locks.Held(0, turn::unlock);
+    private static Map<String, Claim> claims() {
+        Scope scope = innermost();
+        return scope == null ? Map.of() : scope.claims;
     }
 
-    private static void requireNothingPending() {
-        if (Frameworks.isInSpringTransaction() || !Transaction.openOnThread().isEmpty()) {
-            throw new IllegalStateException("The locks can't change inside an open transaction, because it would commit after the unlock. "
-                + "Put fences.with around the transaction, with all its locks.");
-        }
-        if (Frameworks.HIBERNATE) {
-            OrmSession.ofThread().forEach(OrmSession::requireSaved);
-        }
-    }
-
-    private static void dropPending(List<RuntimeException> leftovers) {
-        List<Transaction> open = Transaction.openOnThread();
-        open.forEach(Transaction::abandon);
-        if (!open.isEmpty() || Frameworks.isInSpringTransaction()) {
-            leftovers.add(new IllegalStateException(Transaction.LEFT_OPEN));
-        }
-        if (Frameworks.HIBERNATE) {
-            for (OrmSession session : OrmSession.ofThread()) {
-                try {
-                    session.dropUnsaved();
-                } catch (RuntimeException error) {
-                    leftovers.add(error);
-                }
-            }
-        }
+    private static Map<String, Long> tokensOf(Map<String, Claim> claims) {
+        Map<String, Long> tokens = new HashMap<>();
+        claims.forEach((name, claim) -> tokens.put(name, claim.token()));
+        return tokens;
     }
 }

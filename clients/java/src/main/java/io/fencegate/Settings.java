@@ -12,17 +12,16 @@ import org.springframework.core.env.Environment;
  * @param lease null for Redisson's watchdog
  * @param dataSources null for all
  */
-record Settings(Duration waitMax, Duration lease, Set<String> dataSources, Set<String> redisConnectionFactories) {
-    private static final Duration WAIT_MAX = Duration.ofSeconds(30);
-
+record Settings(Duration waitMax, Duration lease, Set<String> dataSources, Set<String> redisConnectionFactories, boolean testMode) {
     /** Binds each property alone, because Spring would take a variable {@code FENCEGATE} for the value of the whole record. */
     static Settings of(Environment environment) {
         Binder binder = Binder.get(environment);
         Bindable<Set<String>> names = Bindable.setOf(String.class);
         return new Settings(
-            binder.bind("fencegate.wait-max", Duration.class).orElse(WAIT_MAX),
+            binder.bind("fencegate.wait-max", Duration.class).orElse(Fences.WAIT_MAX),
             binder.bind("fencegate.lease", Duration.class).orElse(null),
             binder.bind("fencegate.data-sources", names).orElse(null),
-            binder.bind("fencegate.redis-connection-factories", names).orElse(Set.of()));
+            binder.bind("fencegate.redis-connection-factories", names).orElse(Set.of()),
+            binder.bind(TestLocks.PROPERTY, Boolean.class).orElse(false));
     }
 }

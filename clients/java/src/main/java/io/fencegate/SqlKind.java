@@ -1,9 +1,10 @@
 package io.fencegate;
 
+import java.util.Locale;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** What the first words of a statement say about its transaction. The library reads no other SQL. */
+/** What the first words of a statement say about its transaction. */
 enum SqlKind {
     /** One statement that leaves the transaction open. */
     PLAIN("(select|insert|update|delete|replace|merge|with|values)\\b"),
@@ -32,13 +33,26 @@ enum SqlKind {
         }
         Matcher blank = BLANK.matcher(sql);
         int first = blank.lookingAt() ? blank.end() : 0;
-        boolean mayBeSeveral = sql.indexOf(';') >= 0 && SECOND_STATEMENT.matcher(sql).find();
+        boolean mayBeSeveral = mayBeSeveral(sql);
         for (SqlKind kind : values()) {
             if (kind.start.matcher(sql).region(first, sql.length()).lookingAt()) {
                 return mayBeSeveral && !kind.isControl() ? OTHER : kind;
             }
         }
         return OTHER;
+    }
+
+    static boolean mayBeSeveral(String sql) {
+        if (sql.indexOf(';') < 0 || !SECOND_STATEMENT.matcher(sql).find()) {
+            return false;
+        }
+        SqlWords words = new SqlWords(sql.toLowerCase(Locale.ROOT));
+        for (String word = words.next(); !word.isEmpty(); word = words.next()) {
+            if (word.equals(SqlWords.UNCLEAR) || word.equals(";") && !words.next().isEmpty()) {
+                return true;
+            }
+        }
+        return false;
     }
 
     boolean isControl() {

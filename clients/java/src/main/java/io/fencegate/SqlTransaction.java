@@ -4,58 +4,88 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.sql.SQLFeatureNotSupportedException;
+import java.util.function.Predicate;
 
 /**
  * Follows the transactions of one JDBC connection, and presents the tokens before the first statement of each.
  * Errors stay SQLExceptions here, so that pools and frameworks clean up as usual. The call gets a note of them.
  */
 final class SqlTransaction extends Transaction {
-    private static final String POSTGRES = "SELECT fencegate.set_config('fencegate.fences', ?, true)";
-    private static final String MYSQL = "SET fencegate = ON, @fencing_fences = ?";
-    private static final String INVALID_STATE = "25000";
+    static final String INVALID_STATE = "25000";
 
     private final Connection connection;
+    /** Null unless in test mode. */
+    private final GuardSwitch guard;
     /** False again if the server may have ended the transaction, and with it the token. */
     private boolean presented;
     private boolean fenced;
     private boolean abandoned;
+    /** The application has begun the transaction on purpose. */
+    private boolean deliberate;
+    /** The application has ended a transaction, and begun no other on purpose. */
+    private boolean completed;
+    private SqlEffect effect = SqlEffect.READS;
 
-    SqlTransaction(Connection connection) {
+    SqlTransaction(Connection connection, boolean isTest) {
         this.connection = connection;
+        this.guard = isTest ? new GuardSwitch(connection) : null;
     }
 
-    Object run(SqlKind kind, Step statement) throws Throwable {
+    Object run(Sql sql, Step<?> statement) throws Throwable {
         requireUsable();
+        SqlKind kind = sql.kind();
+        if (guard != null) {
+            guard.before(kind);
+        }
         if (Scope.call() == null) {
-            return runWithoutToken(kind, statement);
+            return runWithoutToken(sql, statement);
         }
         if (kind.isControl()) {
-            throw new SQLException("Inside fences.with, use setAutoCommit, commit and rollback in place of their SQL.", INVALID_STATE);
+            throw new SQLException("Inside a call, use setAutoCommit, commit and rollback in place of their SQL.", INVALID_STATE);
         }
         if (connection.getAutoCommit()) {
-            return runInOwnTransaction(statement);
+            return runInOwnTransaction(sql, statement);
         }
-        markOpen();
+        noteStatement();
         if (kind != SqlKind.SET_TRANSACTION && kind != SqlKind.ROLLBACK_TO) {
             present();
         }
-        if (kind == SqlKind.OTHER) {
-            presented = false;
-        }
-        return statement.run();
+        return send(sql, statement);
+    }
+
+    boolean skips(Sql sql, boolean isPrepared) throws SQLException {
+        return guard != null && guard.skips(sql, isPrepared);
     }
 
     boolean commitsEachStatement() throws SQLException {
         return Scope.call() != null && connection.getAutoCommit();
     }
 
+    boolean hasCompleted() {
+        return completed;
+    }
+
     /** Presents the tokens before the first statement needs them. */
     void presentEarly() throws SQLException {
         if (!presented && Scope.call() != null && !connection.getAutoCommit()) {
             requireUsable();
-            markOpen();
+            noteStatement();
             present();
         }
+    }
+
+    /** Prepares for work whose SQL the library doesn't see. */
+    void expect(SqlEffect unseen) throws SQLException {
+        presentEarly();
+        if (!connection.isClosed() && !connection.getAutoCommit()) {
+            effect = effect.and(unseen);
+        }
+    }
+
+    void begin() {
+        markOpen();
+        deliberate = true;
+        completed = false;
     }
 
     void setAutoCommit(boolean on) throws SQLException {
@@ -68,7 +98,7 @@ final class SqlTransaction extends Transaction {
         if (changes && on) {
             reset();
         } else if (changes) {
-            markOpen();
+            begin();
         }
     }
 
@@ -77,6 +107,7 @@ final class SqlTransaction extends Transaction {
             // Without a rollback, because the owner's commit would then succeed and write nothing.
             throw new SQLException(OTHER_CALL, INVALID_STATE);
         }
+        completed = true;
         try {
             requireUsable();
             sendCommit();
@@ -91,10 +122,17 @@ final class SqlTransaction extends Transaction {
     }
 
     void rollback() throws SQLException {
+        completed = true;
         try {
             connection.rollback();
         } finally {
             reset();
+        }
+    }
+
+    void forgetSettings() {
+        if (guard != null) {
+            guard.forget();
         }
     }
 
@@ -120,8 +158,14 @@ final class SqlTransaction extends Transaction {
 
     @Override
     void abandon() {
+        boolean isMissed = !isIncidental();
         discard(new SQLException(LEFT_OPEN));
-        abandoned = true;
+        abandoned = isMissed;
+    }
+
+    @Override
+    boolean isIncidental() {
+        return !deliberate && effect == SqlEffect.READS;
     }
 
     @Override
@@ -133,20 +177,52 @@ final class SqlTransaction extends Transaction {
         }
     }
 
-    private Object runWithoutToken(SqlKind kind, Step statement) throws Throwable {
-        if (kind == SqlKind.END) {
-            markEnded();
-        } else if (kind == SqlKind.BEGIN || !connection.getAutoCommit()) {
+    private void noteStatement() {
+        if (!isOpen()) {
             markOpen();
+            // In a pool with autocommit off, Spring begins without a word to the connection.
+            deliberate = !completed && Frameworks.SPRING_TX && SpringState.isActive();
+        }
+    }
+
+    private void noteEffect(Sql sql) {
+        if (effect != SqlEffect.WRITES) {
+            effect = effect.and(sql.effect());
+        }
+    }
+
+    private Object runWithoutToken(Sql sql, Step<?> statement) throws Throwable {
+        if (sql.kind() == SqlKind.END) {
+            reset();
+        } else if (sql.kind() == SqlKind.BEGIN) {
+            begin();
+        } else if (!connection.getAutoCommit()) {
+            noteStatement();
+            if (!deliberate) {
+                noteEffect(sql);
+            }
         }
         return statement.run();
     }
 
-    private Object runInOwnTransaction(Step statement) throws Throwable {
+    private Object send(Sql sql, Step<?> statement) throws Throwable {
+        noteEffect(sql);
+        if (sql.kind() != SqlKind.OTHER) {
+            return statement.run();
+        }
+        presented = false;
+        if (!sql.mayCommit(Dialect.of(connection) == Dialect.POSTGRES)) {
+            return statement.run();
+        }
+        // The gate refuses a single statement before it runs. Any other error may come after a commit.
+        return countCommit(statement, error -> sql.mayBeSeveral() || Refusals.invitingRetry(Refusals.inSql(error)) == null);
+    }
+
+    private Object runInOwnTransaction(Sql sql, Step<?> statement) throws Throwable {
         connection.setAutoCommit(false);
         try {
             present();
-            Object result = statement.run();
+            Object result = send(sql, statement);
             sendCommit();
             return result;
         } catch (Throwable error) {
@@ -168,6 +244,10 @@ final class SqlTransaction extends Transaction {
             return;
         }
         Call call = Scope.call();
+        if (call.isTest()) {
+            fenced = true;
+            return;
+        }
         try (PreparedStatement statement = connection.prepareStatement(tokenStatement())) {
             statement.setString(1, call.tokens().sql());
             fenced = true;
@@ -180,23 +260,53 @@ final class SqlTransaction extends Transaction {
     }
 
     private String tokenStatement() throws SQLException {
-        String product = connection.getMetaData().getDatabaseProductName();
-        return switch (product) {
-            case "PostgreSQL" -> POSTGRES;
-            case "MySQL", "MariaDB" -> MYSQL;
-            default -> throw new SQLFeatureNotSupportedException(
-                "There is no gate for " + product + ". List only the other DataSource beans in fencegate.data-sources.");
-        };
+        Dialect dialect = Dialect.of(connection);
+        if (dialect == null) {
+            throw new SQLFeatureNotSupportedException("There is no gate for " + connection.getMetaData().getDatabaseProductName()
+                + ". List only the other DataSource beans in fencegate.data-sources. In tests, set fencegate.test-mode=true.");
+        }
+        return dialect.tokens;
     }
 
     private void sendCommit() throws SQLException {
+        if (!fenced) {
+            connection.commit();
+            return;
+        }
+        countCommit(() -> {
+            commitWithToken();
+            return null;
+        }, Refusals::mayBeCommitted);
+    }
+
+    private void commitWithToken() throws SQLException {
         try {
             connection.commit();
         } catch (SQLException error) {
-            if (fenced && Refusals.mayBeCommitted(error)) {
+            if (Refusals.mayBeCommitted(error)) {
                 Scope.call().fail(new CommitUnknownException(error));
             }
             throw error;
+        }
+    }
+
+    /** Runs a step that may commit, and lets the call know if the transaction may have written. */
+    private <E extends Throwable> Object countCommit(Step<E> step, Predicate<SQLException> mayBeCommitted) throws E, SQLException {
+        if (effect != SqlEffect.WRITES) {
+            return step.run();
+        }
+        Call call = Scope.call();
+        boolean mayBeWritten = false;
+        call.beginCommit();
+        try {
+            requireUsable();
+            mayBeWritten = true;
+            return step.run();
+        } catch (SQLException error) {
+            mayBeWritten &= mayBeCommitted.test(error);
+            throw error;
+        } finally {
+            call.endCommit(mayBeWritten);
         }
     }
 
@@ -206,7 +316,7 @@ final class SqlTransaction extends Transaction {
         }
         Call call = Scope.call();
         if (call != null && call.failure() != null) {
-            throw new SQLException("This call has failed. Start again with a new fences.with.", INVALID_STATE, call.failure());
+            throw new SQLException("This call has failed, and sends no more statements. Let it end.", INVALID_STATE, call.failure());
         }
     }
 
@@ -233,10 +343,13 @@ final class SqlTransaction extends Transaction {
         presented = false;
         fenced = false;
         abandoned = false;
+        deliberate = false;
+        effect = SqlEffect.READS;
+        forgetSettings();
     }
 
     /** A method of the driver that sends a statement. */
-    interface Step {
-        Object run() throws Throwable;
+    interface Step<E extends Throwable> {
+        Object run() throws E;
     }
 }

@@ -19,15 +19,17 @@ import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactor
 import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 
-/** Fences the application's DataSource beans, and the Redis connection factories that its settings name. */
+/** Fences the application's DataSource beans, and the Redis connection factories that its settings name. Completes each Fences bean. */
 final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton, Ordered {
     private final Settings settings;
     private final BeanFactory beans;
+    private final Interceptor interceptor;
     private final Set<String> fenced = ConcurrentHashMap.newKeySet();
 
     StoreBeans(Settings settings, BeanFactory beans) {
         this.settings = settings;
         this.beans = beans;
+        this.interceptor = new Interceptor(settings.testMode());
     }
 
     /** Spring makes ordered processors first. So this one also sees a pool that another processor needs. */
@@ -38,11 +40,15 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
 
     @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
+        if (bean instanceof Fences fences) {
+            return complete(fences);
+        }
         if (bean instanceof DataSource source && (settings.dataSources() == null || settings.dataSources().contains(name))) {
             fenced.add(name);
             return fence(source);
         }
-        if (settings.redisConnectionFactories().contains(name) && bean instanceof LettuceConnectionFactory factory) {
+        boolean isRedisStore = !settings.testMode() && settings.redisConnectionFactories().contains(name);
+        if (isRedisStore && bean instanceof LettuceConnectionFactory factory) {
             fenced.add(name);
             return FencedRedis.wrap(factory);
         }
@@ -56,8 +62,18 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
     /** A misspelt name must not leave a store without tokens. */
     @Override
     public void afterSingletonsInstantiated() {
+        if (settings.testMode()) {
+            // A slice has only some of the beans.
+            return;
+        }
         requireFenced(Objects.requireNonNullElse(settings.dataSources(), Set.of()), "data-sources", "DataSource");
         requireFenced(settings.redisConnectionFactories(), "redis-connection-factories", "LettuceConnectionFactory");
+    }
+
+    private Fences complete(Fences fences) {
+        Fences locking = settings.testMode() ? fences.withLocks(new TestLocks(settings.waitMax())) : fences;
+        // A mock answers null, for which Spring keeps the bean.
+        return Frameworks.SPRING_TX && locking != null ? locking.usingByDefault(SpringTransactions.of(beans)) : locking;
     }
 
     private void requireFenced(Set<String> names, String setting, String type) {
@@ -72,9 +88,9 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
         }
     }
 
-    private static DataSource fence(DataSource source) {
-        if (source instanceof FencedDataSource) {
-            return source;
+    private DataSource fence(DataSource source) {
+        if (source instanceof FencedDataSource own) {
+            return settings.testMode() ? own.inTestMode() : own;
         }
         if (Frameworks.SPRING_JDBC && source instanceof DelegatingDataSource outer && outer.getTargetDataSource() != null) {
             // Spring's wrappers delay or share connections, so only their targets see the real transactions.
@@ -85,11 +101,11 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
             }
             return source;
         }
-        if (source instanceof Advised proxy && proxy.indexOf(Interceptor.INSTANCE) >= 0) {
+        if (source instanceof Advised proxy && proxy.indexOf(interceptor) >= 0) {
             return source;
         }
         // For `unwrap`, Spring itself returns the proxy in place of the pool.
-        return (DataSource) BeanProxies.intercept(source, Interceptor.INSTANCE);
+        return (DataSource) BeanProxies.intercept(source, interceptor);
     }
 
     private static DataSource pool(DataSource source) {
@@ -99,13 +115,11 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
         return AopProxyUtils.getSingletonTarget(source) instanceof DataSource target ? pool(target) : source;
     }
 
-    private enum Interceptor implements MethodInterceptor {
-        INSTANCE;
-
+    private record Interceptor(boolean isTest) implements MethodInterceptor {
         @Override
         public Object invoke(MethodInvocation invocation) throws Throwable {
             Object result = invocation.proceed();
-            return result instanceof Connection connection ? JdbcProxy.wrap(connection) : result;
+            return result instanceof Connection connection ? JdbcProxy.wrap(connection, isTest) : result;
         }
     }
 }

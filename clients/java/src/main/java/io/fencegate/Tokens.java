@@ -22,12 +22,8 @@ final class Tokens {
     private final SortedMap<String, Long> byName = new TreeMap<>(ORDER);
     private final String sql;
 
-    /** {@code outer} is null in the outermost call. */
-    Tokens(Tokens outer, Map<String, Long> added) {
-        if (outer != null) {
-            byName.putAll(outer.byName);
-        }
-        byName.putAll(added);
+    Tokens(Map<String, Long> tokens) {
+        byName.putAll(tokens);
         sql = list(name -> name.replace("%", "%25").replace(",", "%2C").replace("=", "%3D"));
         if (utf8(sql).length > BYTES_MAX) {
             throw new IllegalArgumentException(

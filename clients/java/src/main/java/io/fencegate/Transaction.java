@@ -8,8 +8,8 @@ import java.util.WeakHashMap;
 
 /** The transaction of one connection to a store. Each thread knows those that it has begun. */
 abstract class Transaction {
-    static final String LEFT_OPEN =
-        "A transaction was still open at the end of fences.with, so it is not written. Commit it inside the call.";
+    static final String LEFT_OPEN = "A transaction was still open at the end of the call, so it is discarded. "
+        + "Earlier commits of the call stay. Commit each transaction inside the call.";
     static final String OTHER_CALL =
         "This transaction was begun with other locks. Begin and end it inside one fences.with, and use fences.carry for other threads.";
 
@@ -26,10 +26,15 @@ abstract class Transaction {
         return open;
     }
 
-    /** Rolls back, and makes sure that a later commit fails. */
+    /** Rolls back, and makes sure that a later commit fails unless the transaction was incidental. */
     abstract void abandon();
 
     abstract boolean isDisconnected();
+
+    /** Whether it began by itself, and has neither written nor locked. Nobody misses such a transaction. */
+    boolean isIncidental() {
+        return false;
+    }
 
     final boolean isOpen() {
         return listedIn != null;

@@ -7,6 +7,7 @@ import static io.fencegate.tests.Site.newOrder;
 import static io.fencegate.tests.Site.takeOver;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import io.fencegate.FencedException;
 import jakarta.persistence.EntityManager;
@@ -23,6 +24,7 @@ import org.springframework.orm.jpa.EntityManagerHolder;
 import org.springframework.orm.jpa.SharedEntityManagerCreator;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.util.ReflectionUtils;
 
 /** Each test runs with a session that is bound as open-in-view binds it. */
 class HibernateIT {
@@ -141,10 +143,11 @@ class HibernateIT {
     }
 
     @Test
-    @SuppressWarnings("deprecation") // Older applications still call `update`.
     void staleEntityCannotBeAttached() {
+        var update = ReflectionUtils.findMethod(Session.class, "update", Object.class);
+        assumeTrue(update != null, "Hibernate 7 can't attach entities");
         Order stale = load();
-        assertMisuse("before the lock", () -> locked(() -> entities.unwrap(Session.class).update(stale)));
+        assertMisuse("before the lock", () -> locked(() -> ReflectionUtils.invokeMethod(update, entities.unwrap(Session.class), stale)));
     }
 
     @Test

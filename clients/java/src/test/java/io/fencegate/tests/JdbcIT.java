@@ -14,8 +14,8 @@ import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.fencegate.AlreadyCommittedException;
 import io.fencegate.CommitUnknownException;
-import io.fencegate.FencedException;
 import io.fencegate.FencedException.Reason;
 import java.io.StringReader;
 import java.sql.Connection;
@@ -40,7 +40,7 @@ class JdbcIT {
     @EachDatabase
     void innerCallAfterExpiryIsRefused(Database db) {
         int order = db.order();
-        assertRefused(Reason.STALE_TOKEN, order, () -> {
+        Site.assertAlreadyCommitted(order, () -> {
             db.pay(order, 1);
             takeOver(order, () -> db.pay(order, 10));
             FENCES.with(name(order), () -> db.pay(order, 100));
@@ -73,7 +73,7 @@ class JdbcIT {
         Callable<Integer> late = FENCES.with(name(order), () -> FENCES.carry(() -> db.pay(order, 1)));
         elsewhere(late);
         takeOver(order, () -> db.sql.queryForList("SELECT paid FROM orders WHERE id = ?", order));
-        assertThrows(FencedException.class, late::call);
+        assertThrows(AlreadyCommittedException.class, late::call);
         assertEquals(1, db.paid(order));
     }
 

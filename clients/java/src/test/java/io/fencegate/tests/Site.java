@@ -2,9 +2,11 @@ package io.fencegate.tests;
 
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.fail;
 
+import io.fencegate.AlreadyCommittedException;
 import io.fencegate.FencedException;
 import io.fencegate.FencedException.Reason;
 import io.fencegate.Fences;
@@ -74,6 +76,10 @@ final class Site {
     static void assertRefused(Reason reason, int order, Fences.Action<Exception> work) {
         FencedException error = assertThrows(FencedException.class, () -> FENCES.with(name(order), work));
         assertEquals(reason, error.reason(), error.getMessage());
+    }
+
+    static void assertAlreadyCommitted(int order, Fences.Action<Exception> work) {
+        assertNull(assertThrows(AlreadyCommittedException.class, () -> FENCES.with(name(order), work)).getCause());
     }
 
     static void assertMisuse(String words, Executable work) {

@@ -1,0 +1,82 @@
+package io.fencegate;
+
+import java.util.Objects;
+import java.util.function.Supplier;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.transaction.PlatformTransactionManager;
+import org.springframework.transaction.TransactionDefinition;
+import org.springframework.transaction.TransactionStatus;
+import org.springframework.transaction.annotation.TransactionManagementConfigurer;
+import org.springframework.transaction.support.DefaultTransactionDefinition;
+import org.springframework.util.function.SingletonSupplier;
+
+/** Says how {@link Fences#transaction(String, Fences.Work)} begins its transaction. Give it to {@link Fences#using}. */
+public final class SpringTransactions {
+    static final String NO_MANAGER = "fences.transaction needs one transaction manager. "
+        + "Choose it with fences.using(new SpringTransactions(manager)), or pass a DataSource to the call.";
+
+    /** It gives null if the application has no default manager. */
+    private final Supplier<PlatformTransactionManager> manager;
+    private final TransactionDefinition definition;
+
+    /** Uses the manager's defaults. Its DataSource must be fenced. */
+    public SpringTransactions(PlatformTransactionManager manager) {
+        this(manager, TransactionDefinition.withDefaults());
+    }
+
+    /** Takes the isolation level, the timeout and the read-only flag from the definition, but not the propagation. */
+    public SpringTransactions(PlatformTransactionManager manager, TransactionDefinition definition) {
+        Objects.requireNonNull(manager, "manager");
+        this.manager = () -> manager;
+        this.definition = new DefaultTransactionDefinition(definition);
+    }
+
+    private SpringTransactions(Supplier<PlatformTransactionManager> manager) {
+        this.manager = manager;
+        this.definition = TransactionDefinition.withDefaults();
+    }
+
+    /** Finds the manager of {@code @Transactional}. It looks at the first use, so the beans start in their usual order. */
+    static SpringTransactions of(BeanFactory beans) {
+        return new SpringTransactions(SingletonSupplier.of(() -> {
+            var configurer = beans.getBeanProvider(TransactionManagementConfigurer.class).getIfUnique();
+            return configurer != null && configurer.annotationDrivenTransactionManager() instanceof PlatformTransactionManager chosen
+                ? chosen
+                : beans.getBeanProvider(PlatformTransactionManager.class).getIfUnique();
+        }));
+    }
+
+    boolean hasManager() {
+        return manager.get() != null;
+    }
+
+    /** Joins only an open transaction. In a hook, Spring would join the one that has ended, and never commit the work. */
+    <T, E extends Exception> T inTransaction(Fences.Work<T, E> work) throws E {
+        boolean joins = SpringState.isOpen();
+        return run(joins ? TransactionDefinition.PROPAGATION_REQUIRED : TransactionDefinition.PROPAGATION_REQUIRES_NEW, work);
+    }
+
+    /** In a hook, puts the session and the connection of the ended transaction aside. So a new lock leaves its entities alone. */
+    <T, E extends Exception> T apartFromEnded(Fences.Work<T, E> work) throws E {
+        return SpringState.isInHook() && hasManager() ? run(TransactionDefinition.PROPAGATION_NOT_SUPPORTED, work) : work.run();
+    }
+
+    private <T, E extends Exception> T run(int propagation, Fences.Work<T, E> work) throws E {
+        DefaultTransactionDefinition chosen = new DefaultTransactionDefinition(definition);
+        chosen.setPropagationBehavior(propagation);
+        TransactionStatus status = manager.get().getTransaction(chosen);
+        T result;
+        try {
+            result = work.run();
+        } catch (Throwable thrown) {
+            try {
+                manager.get().rollback(status);
+            } catch (RuntimeException error) {
+                thrown.addSuppressed(error);
+            }
+            throw thrown;
+        }
+        manager.get().commit(status);
+        return result;
+    }
+}
