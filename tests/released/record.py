@@ -1,7 +1,7 @@
 """Makes the snapshot of a release from its program: record.py PROGRAM tests/released/VERSION
 
 It writes the facts of the tour, the tour's log in both formats, and stores with the program's export of each.
-rust_types.py adds the public Rust items.
+rust_types.py, java_items.py and python_items.py add the public items, each with --record.
 """
 
 import resource
