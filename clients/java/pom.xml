@@ -14,6 +14,7 @@
   <properties>
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+    <boot.version>3.5.16</boot.version>
     <redisson.version>3.52.0</redisson.version>
     <shedlock.version>6.10.0</shedlock.version>
   </properties>
@@ -23,7 +24,7 @@
       <dependency>
         <groupId>org.springframework.boot</groupId>
         <artifactId>spring-boot-dependencies</artifactId>
-        <version>3.5.16</version>
+        <version>${boot.version}</version>
         <type>pom</type>
         <scope>import</scope>
       </dependency>
@@ -48,18 +49,6 @@
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-core</artifactId>
       <version>${shedlock.version}</version>
-      <optional>true</optional>
-    </dependency>
-    <dependency>
-      <groupId>net.javacrumbs.shedlock</groupId>
-      <artifactId>shedlock-provider-jdbc-template</artifactId>
-      <version>${shedlock.version}</version>
-      <optional>true</optional>
-    </dependency>
-    <dependency>
-      <groupId>net.javacrumbs.shedlock</groupId>
-      <artifactId>shedlock-provider-jdbc</artifactId>
-      <version>6.9.2</version>
       <optional>true</optional>
     </dependency>
     <dependency>
@@ -117,6 +106,18 @@
       <groupId>net.javacrumbs.shedlock</groupId>
       <artifactId>shedlock-spring</artifactId>
       <version>${shedlock.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>net.javacrumbs.shedlock</groupId>
+      <artifactId>shedlock-provider-jdbc-template</artifactId>
+      <version>${shedlock.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>net.javacrumbs.shedlock</groupId>
+      <artifactId>shedlock-provider-jdbc</artifactId>
+      <version>6.9.2</version>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -228,6 +229,9 @@
     <!-- The linters and the tests. The tests need the servers that tests/libraries/java.py starts. -->
     <profile>
       <id>check</id>
+      <properties>
+        <warnings>all</warnings>
+      </properties>
       <build>
         <!-- Another test may build the jar in `target` at the same time. -->
         <directory>${project.basedir}/target/check</directory>
@@ -236,7 +240,7 @@
             <artifactId>maven-compiler-plugin</artifactId>
             <configuration>
               <compilerArgs>
-                <arg>-Xlint:all</arg>
+                <arg>-Xlint:${warnings}</arg>
                 <arg>-Werror</arg>
               </compilerArgs>
             </configuration>
@@ -261,6 +265,24 @@
             </executions>
           </plugin>
           <plugin>
+            <!-- For OlderRedissonIT. -->
+            <artifactId>maven-dependency-plugin</artifactId>
+            <version>3.8.1</version>
+            <configuration>
+              <artifactItems>
+                <item><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>3.10.7</version></item>
+                <item><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>3.13.6</version></item>
+                <item><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>3.17.7</version></item>
+                <item><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>3.24.3</version></item>
+              </artifactItems>
+            </configuration>
+            <executions>
+              <execution>
+                <goals><goal>copy</goal></goals>
+              </execution>
+            </executions>
+          </plugin>
+          <plugin>
             <artifactId>maven-failsafe-plugin</artifactId>
             <version>3.5.4</version>
             <configuration>
@@ -278,6 +300,51 @@
           </plugin>
         </plugins>
       </build>
+    </profile>
+    <!-- Tests a finished jar with the next major versions. tests/libraries/java.py uses it in a copy that has only the tests. -->
+    <profile>
+      <id>newest</id>
+      <properties>
+        <boot.version>4.2.0</boot.version>
+        <redisson.version>4.8.0</redisson.version>
+        <shedlock.version>7.12.0</shedlock.version>
+        <checkstyle.skip>true</checkstyle.skip>
+        <warnings>none,-removal</warnings>
+      </properties>
+      <dependencies>
+        <!-- Spring Boot 4 has a module for each part of its auto-configuration. -->
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-data-jpa-test</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-data-redis</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-cache</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-flyway</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-micrometer-metrics</artifactId>
+          <scope>test</scope>
+        </dependency>
+        <!-- The older versions of Redisson need this. -->
+        <dependency>
+          <groupId>com.fasterxml.jackson.dataformat</groupId>
+          <artifactId>jackson-dataformat-yaml</artifactId>
+          <scope>test</scope>
+        </dependency>
+      </dependencies>
     </profile>
   </profiles>
 </project>

@@ -29,6 +29,7 @@ public final class RedissonLocks implements Locks {
     }
 
     private RedissonLocks(RedissonClient redisson, Duration waitMax, long leaseMs) {
+        RedissonHolder.requireSupportedVersion();
         this.redisson = Objects.requireNonNull(redisson, "redisson");
         this.waitMax = Objects.requireNonNull(waitMax, "waitMax");
         this.leaseMs = leaseMs;

@@ -38,6 +38,7 @@ import org.junit.jupiter.api.Test;
 import org.redisson.Redisson;
 import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
+import org.redisson.client.RedisException;
 import org.redisson.client.codec.StringCodec;
 import org.redisson.config.Config;
 import org.springframework.aop.framework.ProxyFactory;
@@ -78,6 +79,16 @@ class LocksIT {
         Fences fences = new Fences(new RedissonLocks((RedissonClient) slow.getProxy(), HOUR));
         assertThrows(LockUnavailableException.class, () -> fences.with(lock, () -> 1));
         assertEquals(0, REDISSON.getKeys().countExists(counter));
+    }
+
+    @Test
+    void defectOfTheClientAdvisesNoRetryAndLeavesNoLock() {
+        for (Throwable defect : List.of(new ClassCastException(), new NullPointerException(), new RedisException(new NoSuchFieldError()))) {
+            assertEquals(defect, assertThrows(IllegalStateException.class, () -> lockWithFailingScripts(defect)).getCause());
+        }
+        assertThrows(NoSuchMethodError.class, () -> lockWithFailingScripts(new NoSuchMethodError()));
+        assertThrows(LockUnavailableException.class, () -> lockWithFailingScripts(new RedisException(new IOException())));
+        assertFalse(REDISSON.getLock(lock).isLocked());
     }
 
     @Test
@@ -176,6 +187,16 @@ class LocksIT {
         SimpleLock task = schedule(Duration.ZERO).orElseThrow();
         elsewhere(Executors.callable(task::unlock));
         assertMisuse("no token", FENCES::headers);
+    }
+
+    private void lockWithFailingScripts(Throwable error) {
+        ProxyFactory failing = new ProxyFactory(RedissonClient.class, (MethodInterceptor) invocation -> {
+            if (invocation.getMethod().getName().equals("getScript")) {
+                throw error;
+            }
+            return invocation.getMethod().invoke(REDISSON, invocation.getArguments());
+        });
+        new Fences(new RedissonLocks((RedissonClient) failing.getProxy(), HOUR)).with(lock, () -> 1);
     }
 
     private Optional<SimpleLock> schedule(Duration atLeast) {

@@ -1,17 +1,11 @@
 package io.fencegate.tests;
 
-import static io.fencegate.tests.Site.elsewhere;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import io.fencegate.FencegateAutoConfiguration;
 import io.fencegate.Fences;
 import io.fencegate.Locks;
-import java.io.File;
-import java.net.URL;
-import java.net.URLClassLoader;
-import java.util.ArrayList;
-import java.util.List;
-import java.util.function.Supplier;
+import java.util.concurrent.Callable;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.autoconfigure.ImportAutoConfiguration;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
@@ -25,37 +19,26 @@ class OptionalDependenciesIT {
 
     @Test
     void jarWorksWithSpringBootAlone() throws Exception {
-        assertEquals("7", run(WithBoot.class, "spring-(boot|boot-autoconfigure|core|jcl|beans|context|aop|expression)"));
+        assertEquals("7", run(WithBoot.class, "spring-(boot|boot-autoconfigure|core|jcl|beans|context|aop|expression)|commons-logging"));
     }
 
-    private static Object run(Class<?> program, String artifacts) throws Exception {
-        List<URL> path = new ArrayList<>();
-        for (String entry : System.getProperty("java.class.path").split(File.pathSeparator)) {
-            File file = new File(entry);
-            if (file.getName().matches("test-classes|(fencegate|" + artifacts + ")-[0-9.]+jar")) {
-                path.add(file.toURI().toURL());
-            }
-        }
-        try (var loader = new URLClassLoader(path.toArray(URL[]::new), ClassLoader.getPlatformClassLoader())) {
-            return elsewhere(() -> {
-                Thread.currentThread().setContextClassLoader(loader);
-                return ((Supplier<?>) loader.loadClass(program.getName()).getConstructor().newInstance()).get();
-            });
-        }
+    private static Object run(Class<? extends Callable<?>> program, String artifacts) throws Exception {
+        String names = "test-classes|(fencegate|" + artifacts + ")-[0-9.]+jar";
+        return ClassPath.run(ClassPath.ofTests().filter(file -> file.getName().matches(names)), program);
     }
 
-    public static final class Alone implements Supplier<String> {
+    public static final class Alone implements Callable<String> {
         @Override
-        public String get() {
+        public String call() {
             Fences fences = new Fences(name -> new Locks.Held(7, () -> { }));
             return fences.with("a", fences::headers).get("Fencing-Token");
         }
     }
 
     @ImportAutoConfiguration(FencegateAutoConfiguration.class)
-    public static final class WithBoot implements Supplier<String> {
+    public static final class WithBoot implements Callable<String> {
         @Override
-        public String get() {
+        public String call() {
             try (var context = new AnnotationConfigApplicationContext()) {
                 context.registerBean(Locks.class, () -> name -> new Locks.Held(7, () -> { }));
                 context.register(WithBoot.class);
