@@ -1,6 +1,5 @@
 package io.fencegate;
 
-import org.springframework.dao.InvalidDataAccessApiUsageException;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 
 /** Fences Redis as a store, for Spring Data Redis with Lettuce. */
@@ -13,22 +12,24 @@ public final class FencedRedis {
      * With Spring Boot, name the bean in {@code fencegate.redis-connection-factories} instead.
      *
      * @throws IllegalArgumentException for a cluster
+     * @throws IllegalStateException for a version of Lettuce that can't work
      */
     public static LettuceConnectionFactory wrap(LettuceConnectionFactory factory) {
         if (factory.isClusterAware()) {
             throw new IllegalArgumentException("Spring Data Redis has no MULTI in a cluster, so it can't send a token. Use one server.");
         }
+        RedisFront.requireSupportedVersion();
         RedisPool pool = new RedisPool(factory);
-        return (LettuceConnectionFactory) BeanProxies.intercept(factory, invocation -> {
-            String method = invocation.getMethod().getName();
-            boolean isInCall = Scope.call() != null;
-            if (method.equals("getConnection")) {
-                return isInCall ? pool.connection() : UnfencedRedis.wrap(factory.getConnection());
-            }
-            if (isInCall && method.equals("getReactiveConnection")) {
-                throw new InvalidDataAccessApiUsageException("Reactive commands can't carry a token. Use RedisTemplate in fences.with.");
-            }
-            return invocation.proceed();
+        RedisReactive reactive = new RedisReactive(factory, pool);
+        return (LettuceConnectionFactory) BeanProxies.intercept(factory, invocation -> switch (invocation.getMethod().getName()) {
+            case "getConnection" -> needsTokens() ? pool.connection() : UnfencedRedis.wrap(factory.getConnection());
+            case "getReactiveConnection" -> reactive.connection();
+            default -> invocation.proceed();
         });
+    }
+
+    static boolean needsTokens() {
+        Call call = Scope.call();
+        return call != null && !call.isTest();
     }
 }

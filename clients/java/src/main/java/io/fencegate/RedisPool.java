@@ -21,45 +21,34 @@ import org.springframework.data.redis.connection.lettuce.LettuceConnectionProvid
  * The connections for commands inside calls: at most one for each thread that sends at the same time. They come from the
  * application's client, and end with it. Spring's own connections won't do, because they repeat commands after a reconnect.
  */
-final class RedisPool implements LettuceConnectionProvider {
+final class RedisPool {
     private final LettuceConnectionFactory factory;
-    private final Deque<RedisFront> idle = new ConcurrentLinkedDeque<>();
+    private final Deque<RedisTransaction> idle = new ConcurrentLinkedDeque<>();
 
     RedisPool(LettuceConnectionFactory factory) {
         this.factory = factory;
     }
 
     RedisConnection connection() {
-        LettuceConnection connection = new LettuceConnection(null, this, factory.getTimeout(), factory.getDatabase());
+        LettuceConnection connection = new LettuceConnection(null, new Loan(), factory.getTimeout(), factory.getDatabase());
         connection.setConvertPipelineAndTxResults(factory.getConvertPipelineAndTxResults());
         return connection;
     }
 
-    @Override
-    public <T extends StatefulConnection<?, ?>> T getConnection(Class<T> type) {
-        if (!type.isAssignableFrom(RedisFront.class)) {
-            throw new InvalidDataAccessApiUsageException("A subscription can't carry a token. Subscribe outside fences.with.");
+    RedisTransaction take() {
+        RedisTransaction transaction = idle.poll();
+        while (transaction != null && transaction.isDisconnected()) {
+            transaction = idle.poll();
         }
-        RedisFront front = idle.poll();
-        while (front != null && front.transaction().isDisconnected()) {
-            front = idle.poll();
-        }
-        return type.cast(front == null ? connect() : front);
+        return transaction == null ? connect() : transaction;
     }
 
-    @Override
-    public <T extends StatefulConnection<?, ?>> CompletableFuture<T> getConnectionAsync(Class<T> type) {
-        return CompletableFuture.completedFuture(getConnection(type));
+    void giveBack(RedisTransaction transaction) {
+        transaction.discard();
+        idle.push(transaction);
     }
 
-    @Override
-    public void release(StatefulConnection<?, ?> connection) {
-        RedisFront front = (RedisFront) connection;
-        front.transaction().discard();
-        idle.push(front);
-    }
-
-    private RedisFront connect() {
+    private RedisTransaction connect() {
         StatefulRedisConnection<byte[], byte[]> connection;
         try {
             connection = ((RedisClient) factory.getRequiredNativeClient()).connect(ByteArrayCodec.INSTANCE);
@@ -75,6 +64,25 @@ final class RedisPool implements LettuceConnectionProvider {
                 }
             }
         });
-        return new RedisFront(connection);
+        return new RedisTransaction(connection);
+    }
+
+    /** Serves one of Spring's connections, from its first command until it is closed. */
+    private final class Loan implements LettuceConnectionProvider {
+        private RedisTransaction transaction;
+
+        @Override
+        public <T extends StatefulConnection<?, ?>> CompletableFuture<T> getConnectionAsync(Class<T> type) {
+            if (!type.isAssignableFrom(StatefulRedisConnection.class)) {
+                throw new InvalidDataAccessApiUsageException("A subscription can't carry a token. Subscribe outside fences.with.");
+            }
+            transaction = take();
+            return CompletableFuture.completedFuture(type.cast(RedisFront.of(factory, ByteArrayCodec.INSTANCE, transaction)));
+        }
+
+        @Override
+        public void release(StatefulConnection<?, ?> front) {
+            giveBack(transaction);
+        }
     }
 }

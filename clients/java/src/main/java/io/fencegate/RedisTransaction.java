@@ -6,6 +6,7 @@ import io.lettuce.core.RedisException;
 import io.lettuce.core.TransactionResult;
 import io.lettuce.core.api.StatefulRedisConnection;
 import io.lettuce.core.codec.ByteArrayCodec;
+import io.lettuce.core.codec.RedisCodec;
 import io.lettuce.core.output.CommandOutput;
 import io.lettuce.core.output.StatusOutput;
 import io.lettuce.core.protocol.AsyncCommand;
@@ -18,9 +19,7 @@ import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Iterator;
 import java.util.List;
-import java.util.Locale;
 import java.util.Objects;
-import java.util.Set;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Stream;
 import org.springframework.dao.InvalidDataAccessApiUsageException;
@@ -29,23 +28,25 @@ import org.springframework.dao.InvalidDataAccessApiUsageException;
  * Sends MULTI, FENCE, the commands and EXEC in one step, and waits for the answer. The commands of the application's
  * own MULTI wait here until its EXEC. Any other command gets a MULTI of its own.
  */
-final class RedisTransaction extends Transaction {
-    /** These change the connection, or don't wait inside a MULTI. The EXEC of a fenced read would end a WATCH. */
-    private static final Set<String> REFUSED = Set.of(
-        "WATCH", "SELECT", "AUTH", "HELLO", "RESET", "QUIT", "FENCE", "MONITOR", "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE",
-        "BLPOP", "BRPOP", "BRPOPLPUSH", "BLMOVE", "BLMPOP", "BZPOPMIN", "BZPOPMAX", "BZMPOP", "WAIT", "WAITAOF");
+final class RedisTransaction extends Transaction implements RedisFront.Receiver {
     private static final ByteArrayCodec CODEC = ByteArrayCodec.INSTANCE;
 
     private final StatefulRedisConnection<byte[], byte[]> connection;
-    private final List<RedisCommand<byte[], byte[], ?>> queued = new ArrayList<>();
+    private final List<RedisCommand<?, ?, ?>> queued = new ArrayList<>();
     private boolean abandoned;
 
     RedisTransaction(StatefulRedisConnection<byte[], byte[]> connection) {
         this.connection = connection;
     }
 
-    void accept(RedisCommand<byte[], byte[], ?> command) {
-        String name = command.getType().toString().toUpperCase(Locale.ROOT);
+    @Override
+    public boolean isMulti() {
+        return isOpen();
+    }
+
+    @Override
+    public void accept(RedisCommand<?, ?, ?> command) {
+        String name = RedisKind.name(command);
         if (name.equals("DISCARD")) {
             discard();
             answer(command, "OK");
@@ -57,15 +58,21 @@ final class RedisTransaction extends Transaction {
             answer(command, "OK");
         } else if (name.equals("EXEC")) {
             try {
-                answer(command, send(queued));
+                answer(command, send(Scope.call(), queued));
             } finally {
                 discard();
             }
         } else if (isOpen()) {
             queued.add(command);
         } else {
-            send(List.of(command));
+            send(Scope.call(), List.of(command));
         }
+    }
+
+    /** Works on any thread. */
+    void sendAlone(Call call, RedisCommand<?, ?, ?> command) {
+        RedisKind.requireFitForMulti(command);
+        send(call, List.of(command));
     }
 
     void discard() {
@@ -86,37 +93,52 @@ final class RedisTransaction extends Transaction {
         return !connection.isOpen();
     }
 
-    private void requireAllowed(String name, RedisCommand<byte[], byte[], ?> command) {
+    private void requireAllowed(String name, RedisCommand<?, ?, ?> command) {
         if (abandoned || belongsToOtherCall()) {
             throw new InvalidDataAccessApiUsageException(abandoned ? LEFT_OPEN : OTHER_CALL);
         }
         if (Scope.call() == null) {
             throw new InvalidDataAccessApiUsageException("This Redis connection was taken inside fences.with. Take a new one outside.");
         }
-        if (REFUSED.contains(name) || name.startsWith("XREAD") && command.getArgs().toCommandString().contains("BLOCK ")) {
-            throw new InvalidDataAccessApiUsageException(
-                name + " doesn't work in the MULTI that carries the token. Send it outside fences.with.");
-        }
+        RedisKind.requireFitForMulti(command);
         if (name.equals("EXEC") && !isOpen()) {
             throw new InvalidDataAccessApiUsageException("EXEC has no MULTI. Send both inside one SessionCallback.");
         }
     }
 
-    private TransactionResult send(List<RedisCommand<byte[], byte[], ?>> commands) {
-        Call call = Scope.call();
+    /** Tells the call what may be written, so that no later error advises a retry. */
+    private TransactionResult send(Call call, List<RedisCommand<?, ?, ?>> commands) {
+        if (commands.stream().allMatch(RedisKind::isPlainRead)) {
+            return exchange(call, commands);
+        }
+        boolean mayBeWritten = true;
+        call.beginCommit();
+        try {
+            TransactionResult replies = exchange(call, commands);
+            mayBeWritten = commands.stream().anyMatch(RedisKind::mayHaveWritten);
+            return replies;
+        } catch (RedisException error) {
+            mayBeWritten = call.failure() instanceof CommitUnknownException;
+            throw error;
+        } finally {
+            call.endCommit(mayBeWritten);
+        }
+    }
+
+    private TransactionResult exchange(Call call, List<RedisCommand<?, ?, ?>> commands) {
         if (call.failure() != null) {
-            throw new RedisException("This call has failed. Start again with a new fences.with.", call.failure());
+            throw new RedisException("This call has failed, and sends no more commands. Let it end.", call.failure());
         }
         CommandArgs<byte[], byte[]> tokens = new CommandArgs<>(CODEC);
         call.tokens().redis().forEach(tokens::add);
         AsyncCommand<byte[], byte[], TransactionResult> exec = new AsyncCommand<>(new Command<>(CommandType.EXEC, null));
-        List<RedisCommand<byte[], byte[], ?>> batch = new ArrayList<>();
+        List<RedisCommand<?, ?, ?>> batch = new ArrayList<>();
         batch.add(new AsyncCommand<>(new Command<>(CommandType.MULTI, new StatusOutput<>(CODEC))));
         batch.add(new AsyncCommand<>(new Command<>(Keyword.FENCE, new StatusOutput<>(CODEC), tokens)));
         batch.addAll(commands);
         batch.add(exec);
         try {
-            connection.dispatch(batch);
+            dispatch(batch);
             TransactionResult replies = LettuceFutures.awaitOrCancel(exec, connection.getTimeout().toNanos(), TimeUnit.NANOSECONDS);
             return new Replies(replies.stream().skip(1).toList());
         } catch (RuntimeException error) {
@@ -124,7 +146,12 @@ final class RedisTransaction extends Transaction {
         }
     }
 
-    private RedisException fail(Call call, List<RedisCommand<byte[], byte[], ?>> batch, RuntimeException error) {
+    @SuppressWarnings("unchecked") // Each command has its own codec.
+    private void dispatch(List<?> batch) {
+        connection.dispatch((List<RedisCommand<byte[], byte[], ?>>) batch);
+    }
+
+    private RedisException fail(Call call, List<RedisCommand<?, ?, ?>> batch, RuntimeException error) {
         List<String> errors = batch.stream().map(sent -> sent.getOutput() == null ? null : sent.getOutput().getError()).toList();
         RuntimeException failure = Refusals.inRedis(errors, error);
         call.fail(failure);
@@ -137,8 +164,8 @@ final class RedisTransaction extends Transaction {
     }
 
     @SuppressWarnings("unchecked") // Lettuce's methods for MULTI, EXEC and DISCARD expect just these types.
-    private static <T> void answer(RedisCommand<byte[], byte[], T> command, Object reply) {
-        command.setOutput(new CommandOutput<byte[], byte[], T>(CODEC, (T) reply) { });
+    private static <K, V, T> void answer(RedisCommand<K, V, T> command, Object reply) {
+        command.setOutput(new CommandOutput<K, V, T>((RedisCodec<K, V>) CODEC, (T) reply) { });
         command.complete();
     }
 

@@ -22,7 +22,7 @@ final class UnfencedRedis extends Forwarder {
 
     @Override
     Object handle(Object proxy, Method method, Object[] arguments) throws Throwable {
-        if (Scope.call() != null && !HARMLESS.contains(method.getName())) {
+        if (FencedRedis.needsTokens() && !HARMLESS.contains(method.getName())) {
             throw new InvalidDataAccessApiUsageException("This Redis connection was taken before the lock, so it can't carry the token. "
                 + "Put fences.with around the callback, the pipeline or the MULTI.");
         }

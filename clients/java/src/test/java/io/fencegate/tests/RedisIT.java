@@ -2,6 +2,7 @@ package io.fencegate.tests;
 
 import static io.fencegate.tests.Site.FENCES;
 import static io.fencegate.tests.Site.REDISSON;
+import static io.fencegate.tests.Site.assertAlreadyCommitted;
 import static io.fencegate.tests.Site.assertMisuse;
 import static io.fencegate.tests.Site.assertRefused;
 import static io.fencegate.tests.Site.name;
@@ -16,6 +17,8 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import io.fencegate.CommitUnknownException;
 import io.fencegate.FencedException.Reason;
 import io.fencegate.FencedRedis;
+import io.fencegate.Fences;
+import io.fencegate.RedissonLocks;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -24,7 +27,10 @@ import java.util.Set;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.springframework.dao.DataAccessException;
+import org.springframework.data.redis.connection.RedisConnection;
+import org.springframework.data.redis.connection.ReturnType;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
+import org.springframework.data.redis.core.ReactiveStringRedisTemplate;
 import org.springframework.data.redis.core.RedisOperations;
 import org.springframework.data.redis.core.ScanOptions;
 import org.springframework.data.redis.core.SessionCallback;
@@ -45,13 +51,67 @@ class RedisIT {
 
     @Test
     void readShutsOutTheOldHolder() {
-        assertRefused(Reason.STALE_TOKEN, order, () -> {
+        assertAlreadyCommitted(order, () -> {
             assertEquals(1, pay());
             takeOver(order, this::paid);
             assertThrows(DataAccessException.class, this::pay);
         });
         assertMisuse("missing token", this::pay);
         assertEquals(2, FENCES.with(name(order), this::pay));
+    }
+
+    @Test
+    void refusalAfterReadsAloneAdvisesARetry() {
+        assertRefused(Reason.STALE_TOKEN, order, () -> {
+            paid();
+            redis.opsForHash().entries(key);
+            assertMisuse("NOSCRIPT", () -> redis.execute((RedisConnection connection) ->
+                connection.scriptingCommands().evalSha("0".repeat(40), ReturnType.VALUE, 1, key.getBytes())));
+            redis.execute(session(() -> {
+                redis.multi();
+                pay();
+                redis.discard();
+            }));
+            takeOver(order, this::paid);
+            pay();
+        });
+        assertNull(paid());
+    }
+
+    @Test
+    void refusalAfterAnyKindOfWriteAdvisesNoRetry() {
+        var failing = RedisScript.of("redis.call('INCR', KEYS[1]) return redis.error_reply('LATE')");
+        var reactive = new ReactiveStringRedisTemplate((LettuceConnectionFactory) redis.getRequiredConnectionFactory());
+        List<Runnable> writes = List.of(
+            () -> assertMisuse("LATE", () -> redis.execute(failing, List.of(key))),
+            () -> redis.executePipelined(session(this::pay)),
+            () -> reactive.opsForValue().increment(key).subscribe(),
+            () -> FENCES.with(name(newOrder()), this::pay),
+            () -> redis.execute(session(() -> {
+                redis.multi();
+                paid();
+                pay();
+                redis.exec();
+            })));
+        for (Runnable write : writes) {
+            assertAlreadyCommitted(order, () -> {
+                write.run();
+                takeOver(order, this::paid);
+                paid();
+            });
+        }
+        assertEquals("5", paid());
+    }
+
+    @Test
+    void wrappedFactoryNeedsNoGateInTestMode() {
+        System.setProperty("fencegate.test-mode", "true");
+        try {
+            Fences fences = new Fences(new RedissonLocks(REDISSON, Duration.ZERO));
+            assertEquals(1, fences.with(name(order), () -> through(port("redis")).opsForValue().increment(key)));
+        } finally {
+            System.clearProperty("fencegate.test-mode");
+        }
     }
 
     @Test
