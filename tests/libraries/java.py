@@ -1,10 +1,13 @@
 """Lints the Java library, builds its jar, and tests the jar with real servers, a gate and the guard.
 
-    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/libraries/java.py [MAVEN'S OPTION…]
+    FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/libraries/java.py [--newest] [MAVEN'S OPTION…]
     /usr/bin/python3 -B tests/libraries/java.py --install
 
 `--install` downloads what Maven needs. If something is missing, the exit code is 77. FENCEGATE_LONG=1 tests
 more drivers and settings. An option such as -Dit.test=JdbcIT chooses tests.
+
+`--newest` tests the same jar with the versions of the profile `newest` in pom.xml. A run without any option compares
+the public items with those of the releases, and tests both sets of versions. The newest get all tests only with FENCEGATE_LONG=1.
 """
 
 import hashlib
@@ -15,6 +18,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import zipfile
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
@@ -24,6 +28,16 @@ LIBRARY = ROOT / "clients/java"
 INSTALLED = Path.home() / ".m2/repository/io/fencegate" / f"installed-{hashlib.sha256((LIBRARY / 'pom.xml').read_bytes()).hexdigest()}"
 SKIPPED = 77
 SECONDS_MAX = 1800
+# These take other paths through the library with Spring Boot 4.
+FEW_TESTS = "-Dit.test=RedisCacheIT,OptionalDependenciesIT"
+# Where Spring Boot 4 has the classes that the tests import. All names begin with `org.springframework.boot.`.
+MOVED = {
+    "test.autoconfigure.orm.jpa.DataJpaTest": "data.jpa.test.autoconfigure.DataJpaTest",
+    "test.autoconfigure.orm.jpa.TestEntityManager": "jpa.test.autoconfigure.TestEntityManager",
+    "test.autoconfigure.jdbc.": "jdbc.test.autoconfigure.",
+    "autoconfigure.jdbc.": "jdbc.autoconfigure.",
+    "autoconfigure.domain.": "persistence.autoconfigure.",
+}
 
 
 def main():
@@ -36,12 +50,57 @@ def main():
     sys.path.append(str(ROOT / "tests/pools"))
     if names := missing():
         return skip(names)
+    from programs import IS_LONG
+
+    options = sys.argv[1:]
+    if options[:1] == ["--newest"]:
+        return maven(LIBRARY, "--offline", "-Dmaven.test.skip") or test_newest(*options[1:])
+    if options:
+        return test(LIBRARY, *options)
+    return test(LIBRARY) or compare_with_releases() or test_newest(*([] if IS_LONG else [FEW_TESTS]))
+
+
+def compare_with_releases():
+    def run(script, *arguments):
+        return subprocess.call([sys.executable, "-B", ROOT / "tests/released" / script, *arguments])
+
+    return run("java_items_test.py") or run("java_items.py", built_jar())
+
+
+def test_newest(*options):
+    """Compiles the tests again, but takes the library's classes from the finished jar."""
+    with tempfile.TemporaryDirectory(prefix="java-") as folder:
+        project = empty_project(folder)
+        shutil.copytree(LIBRARY / "src/test", project / "src/test")
+        for file in project.rglob("*.java"):
+            text = file.read_text()
+            for old, new in MOVED.items():
+                text = text.replace(f"org.springframework.boot.{old}", f"org.springframework.boot.{new}")
+            file.write_text(text)
+        with zipfile.ZipFile(built_jar()) as jar:
+            jar.extractall(project / "src/main/resources")
+        return test(project, "-Pnewest", *options)
+
+
+def built_jar():
+    return max(LIBRARY.glob("target/check/fencegate-*.jar"), key=os.path.getmtime)
+
+
+def empty_project(folder):
+    project = Path(folder, "clients/java")
+    project.mkdir(parents=True)
+    for name in ("pom.xml", "checkstyle.xml"):
+        shutil.copy(LIBRARY / name, project)
+    return project
+
+
+def test(project, *options):
     from java_servers import JavaSite
 
     with tempfile.TemporaryDirectory(prefix="java-") as folder, ExitStack() as stack:
         site = JavaSite(stack, Path(folder), os.path.abspath(os.environ["FENCEGATE_BIN"]))
         site.start()
-        code = maven(LIBRARY, "--offline", *sys.argv[1:], **site.environment())
+        code = maven(project, "--offline", *options, **site.environment())
         if code:
             print("The end of the gate's log:", *site.log("gate").splitlines()[-10:], sep="\n")
         return code
@@ -54,13 +113,11 @@ def install():
     if INSTALLED.exists():
         return 0
     with tempfile.TemporaryDirectory(prefix="java-") as folder:
-        project = Path(folder, "clients/java")
+        project = empty_project(folder)
         tests = project / "src/test/java"
         tests.mkdir(parents=True)
         (tests / "EmptyIT.java").write_text("class EmptyIT {\n@org.junit.jupiter.api.Test\nvoid runs() {\n}\n}\n")
-        for name in ("pom.xml", "checkstyle.xml"):
-            shutil.copy(LIBRARY / name, project)
-        if code := maven(project, "--quiet"):
+        if code := maven(project, "--quiet") or maven(project, "--quiet", "-Pnewest"):
             return code
     INSTALLED.parent.mkdir(parents=True, exist_ok=True)
     INSTALLED.touch()
