@@ -136,7 +136,7 @@ class Database:
         assert ended.returncode == 0, (words, ended.stderr)
 
     def refusal(self, statement, *locks, session=None, **values):
-        """Runs it in a transaction with these locks, and rolls that back. Returns the guard's message, or `passes`."""
+        """Runs it, or a list of them, in a transaction with these locks, and rolls that back. Returns the guard's message, or `passes`."""
         if locks:
             values["fences"] = ",".join(name.replace("%", "%25").replace(",", "%2C").replace("=", "%3D") + "=34" for name in locks)
         with (session or self.session).cursor() as cursor:
@@ -145,7 +145,8 @@ class Database:
                 for word, value in values.items():
                     name = "fencing.guard" if word == "guard" else f"fencegate.{word}"
                     cursor.execute(f"SET LOCAL {name} = %s" if self.is_postgres else f"SET @fencing_{word} = %s", [value])
-                cursor.execute(statement)
+                for step in [statement] if isinstance(statement, str) else statement:
+                    cursor.execute(step)
                 return "passes"
             except psycopg2.Error as error:
                 assert error.pgcode == "ZF001", error

@@ -3,6 +3,7 @@
 import runpy
 import sys
 from types import SimpleNamespace
+from unittest import TestCase
 from unittest.mock import patch
 
 from rows import hostile_table
@@ -13,6 +14,7 @@ def django_migrates_in_both_directions(db):
     import pymysql
     from django.conf import settings
     from django.core.management import call_command
+    from django.db import DatabaseError, connection
 
     words, change, lock = hostile_table(db)
     folder = db.site.folder / "apps/guard_app/migrations"
@@ -24,32 +26,56 @@ def django_migrates_in_both_directions(db):
     pymysql.install_as_MySQLdb()
     engine = "django.db.backends." + ("postgresql" if db.is_postgres else "mysql")
     login = {"ENGINE": engine, "HOST": "127.0.0.1", "PORT": db.gate, "NAME": "shop", "USER": db.user, "PASSWORD": "secret"}
-    settings.configure(INSTALLED_APPS=["guard_app"], DATABASES={"default": login})
+    sqlite = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+    settings.configure(INSTALLED_APPS=["guard_app"], DATABASES={"default": login, "sqlite": sqlite})
     django.setup()
     for target in ["0002", "zero"]:
         call_command("migrate", "guard_app", "0001", verbosity=0)
         db.needs(change, lock)
         call_command("migrate", "guard_app", target, verbosity=0)
         db.expect("passes", change)
+    for target in ["0002", "zero"]:
+        call_command("migrate", "guard_app", target, database="sqlite", verbosity=0)
+    for options in [[], ["--remove"]]:
+        file = db.site.folder / "wrong.py"
+        file.write_text(db.site.fencegate("guard", "mysql" if db.is_postgres else "postgres", *words, "--format=django", *options))
+        [operation] = runpy.run_path(str(file))["OPERATIONS"]
+        with TestCase().assertRaises(DatabaseError), connection.schema_editor() as editor:
+            operation.database_forwards("guard_app", editor, None, None)
+
+
+def load_revision(db, session, code):
+    """Alembic's `op.execute` gives a string to `text`. This does that in its place."""
+    from sqlalchemy import text
+
+    file = db.site.folder / "revision.py"
+    file.write_text(code)
+    op = SimpleNamespace(execute=lambda statement: session.execute(text(statement)), get_context=lambda: session)
+    with patch.dict(sys.modules, alembic=SimpleNamespace(op=op)):
+        return runpy.run_path(str(file))
 
 
 def a_revision_passes_through_sqlalchemy(db):
-    """Alembic's `op.execute` gives a string to `text`. This scene does that in its place."""
-    from sqlalchemy import create_engine, text
+    from sqlalchemy import create_engine
+    from sqlalchemy.exc import DatabaseError
 
     words, change, lock = hostile_table(db)
-    file = db.site.folder / "revision.py"
-    file.write_text(db.printed(*words, "--format=alembic", "--after=1a2b"))
     engine = create_engine(f"postgresql+psycopg2://{db.user}:secret@127.0.0.1:{db.gate}/shop", isolation_level="AUTOCOMMIT")
     with engine.connect() as session:
-        op = SimpleNamespace(execute=lambda statement: session.execute(text(statement)))
-        with patch.dict(sys.modules, alembic=SimpleNamespace(op=op)):
-            revision = runpy.run_path(str(file))
+        revision = load_revision(db, session, db.printed(*words, "--format=alembic", "--after=1a2b"))
         assert revision["down_revision"] == "1a2b"
         revision["upgrade"]()
         db.needs(change, lock)
         revision["downgrade"]()
         db.expect("passes", change)
+        wrong = load_revision(db, session, db.site.fencegate("guard", "mysql", *words, "--format=alembic"))
+        for direction in ["upgrade", "downgrade"]:
+            TestCase().assertRaises(DatabaseError, wrong[direction])
+    with create_engine("sqlite://").connect() as session:
+        revision = load_revision(db, session, db.printed(*words, "--format=alembic"))
+        revision["upgrade"]()
+        revision["downgrade"]()
+        assert not session.in_transaction(), "a statement was sent"
     assert "${" not in db.printed(*words), "Flyway would take it for a placeholder"
 
 

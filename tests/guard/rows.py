@@ -1,5 +1,7 @@
 """Which changes a guard refuses."""
 
+from contextlib import closing
+
 ALL = "UPDATE t SET paid = 1"
 SEVEN = ALL + " WHERE id = 7"
 UUID = "0a1b2c3d-4e5f-4a6b-8c7d-9e0f1a2b3c4d"
@@ -69,6 +71,15 @@ def a_null_key_has_no_lock(db):
     db.guard("t", "order/{id}")
     assert "NULL key" in db.refusal(ALL, "order/", "order/NULL")
     db.expect("passes", ALL, guard="off")
+
+
+def without_a_gate_the_guard_can_be_off_for_a_session(db):
+    db.table()
+    db.guard("t", "order/{id}", "--inserts")
+    with closing(db.connect(db.store)) as session:
+        session.cursor().execute("SET fencing.guard = 'off'" if db.is_postgres else "SET @fencing_guard = 'off'")
+        for statement in ["INSERT INTO t VALUES (9, 0)", ALL, "DELETE FROM t", "TRUNCATE t"]:
+            db.expect("passes", statement, session=session)
 
 
 def a_second_run_replaces_the_guard(db):
@@ -196,6 +207,7 @@ SCENES = [
     a_key_has_one_text,
     a_number_in_a_variable_does_not_change_later_comparisons,
     a_null_key_has_no_lock,
+    without_a_gate_the_guard_can_be_off_for_a_session,
     a_second_run_replaces_the_guard,
     a_wrong_migration_fails_and_leaves_the_old_guard,
     another_trigger_cannot_change_the_key,

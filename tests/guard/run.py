@@ -34,7 +34,9 @@ def main(store):
 
 def play(store, stack, folder):
     import formats
+    import new_rows
     import rows
+    import upgrades
     import verifying
     from database import Database, Servers
 
@@ -42,9 +44,9 @@ def play(store, stack, folder):
     if store == "redis":
         verifying.redis_is_tried_beside_the_users_orders(site)
         return
-    scenes = [*rows.SCENES, *formats.SCENES, *verifying.SCENES]
+    scenes = [*rows.SCENES, *new_rows.SCENES, *formats.SCENES, *verifying.SCENES, *upgrades.SCENES]
     if store == "postgres":
-        scenes += [*rows.OF_POSTGRES, *formats.OF_POSTGRES, *verifying.OF_POSTGRES]
+        scenes += [*rows.OF_POSTGRES, *new_rows.OF_POSTGRES, *formats.OF_POSTGRES, *verifying.OF_POSTGRES]
     scenes.append(verifying.other_rules_are_verified)
     db = Database(site, store)
     for scene in scenes:

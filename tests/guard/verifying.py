@@ -77,12 +77,13 @@ def a_disabled_guard_is_found(db):
     for change, text in [
         ("ALTER TABLE leaf DISABLE TRIGGER fencegate_guard_rows", "on leaf is disabled"),
         ("ALTER TABLE t ENABLE REPLICA TRIGGER fencegate_guard_moves", "on t is disabled"),
+        ("DROP TRIGGER fencegate_guard_notes ON t", "lacks the trigger fencegate_guard_notes"),
         ("CREATE TABLE later PARTITION OF t DEFAULT", "truncate on later"),
     ]:
         db.guard("t", "order/{id}")
         db.sql(change)
         finds(db, text)
-    edits = [("EACH ROW", "EACH ROW WHEN (false)"), ("AFTER UPDATE", "AFTER UPDATE OF id"), ("= iso", "= iso SET fencing.guard = off")]
+    edits = [("ROW EXEC", "ROW WHEN (false) EXEC"), ("AFTER UPDATE", "AFTER UPDATE OF id"), ("= iso", "= iso SET fencing.guard = off")]
     for old, new in edits if IS_LONG else edits[:1]:
         db.site.sql("postgres", db.printed("t", "other").replace(old, new))
         finds(db, "has been changed")

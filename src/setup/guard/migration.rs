@@ -1,4 +1,6 @@
 //! The statements of a guard as a file: plain SQL, or a migration of Django or Alembic.
+//!
+//! The migrations skip only SQLite, on which applications run their tests. A server of the wrong kind refuses the SQL.
 
 use super::{Guard, Product, fingerprint};
 
@@ -42,11 +44,39 @@ impl Migration {
             r#""""{TITLE}"""
 
 from django.db import migrations
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
+from django.db.migrations.state import ProjectState
 
 DEPENDENCIES: list[tuple[str, str]] = {dependencies}
 
 {}
-OPERATIONS = [migrations.RunSQL([*FORWARD], [*BACKWARD])]
+
+
+class RunGuardSQL(migrations.RunSQL):
+    """Does nothing on SQLite, which has no guard."""
+
+    def database_forwards(
+        self,
+        app_label: str,
+        schema_editor: BaseDatabaseSchemaEditor,
+        from_state: ProjectState,
+        to_state: ProjectState,
+    ) -> None:
+        if schema_editor.connection.vendor != "sqlite":
+            super().database_forwards(app_label, schema_editor, from_state, to_state)
+
+    def database_backwards(
+        self,
+        app_label: str,
+        schema_editor: BaseDatabaseSchemaEditor,
+        from_state: ProjectState,
+        to_state: ProjectState,
+    ) -> None:
+        if schema_editor.connection.vendor != "sqlite":
+            super().database_backwards(app_label, schema_editor, from_state, to_state)
+
+
+OPERATIONS = [RunGuardSQL([*FORWARD], [*BACKWARD])]
 
 
 class Migration(migrations.Migration):
@@ -81,6 +111,8 @@ def downgrade() -> None:
 
 
 def run(statements: list[str]) -> None:
+    if op.get_context().dialect.name == "sqlite":
+        return  # SQLite has no guard.
     for statement in statements:
         # SQLAlchemy would take :name for a parameter.
         op.execute(statement.replace(":", "\\:"))

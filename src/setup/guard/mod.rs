@@ -2,7 +2,7 @@
 //! resource. This module writes their SQL, and judges what a server's catalogue says about them. It sends nothing.
 //!
 //! The code of each trigger has a label with its [`Policy`]. `verify` writes that code again from the label, and
-//! compares the two. So after a change of a `body.sql`, it reports each installed guard as changed.
+//! compares the two. So a change of released code needs a new [`Format`].
 
 mod migration;
 mod mysql;
@@ -29,6 +29,14 @@ pub(crate) struct Guard {
 pub(crate) struct Policy {
     pub pattern: Pattern,
     pub covers_inserts: bool,
+}
+
+/// A version of the triggers' code. Only the last one is installed, and `verify` accepts each.
+#[derive(Clone, Copy)]
+enum Format {
+    /// That of 0.8.0. It refuses each change that meets a NULL key, and doesn't know which rows are new.
+    First,
+    Second,
 }
 
 /// `TABLE` or `TABLE=PATTERN`.

@@ -1,6 +1,8 @@
 """Made by fencegate guard. Don't edit the SQL: fencegate verify compares it."""
 
 from django.db import migrations
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
+from django.db.migrations.state import ProjectState
 
 DEPENDENCIES: list[tuple[str, str]] = [("shop", "0001_orders")]
 
@@ -25,6 +27,7 @@ BEGIN
   IF (LOCATE(CONCAT(',', REPLACE(REPLACE(REPLACE(needed, '%', '%25'), ',', '%2C'), '=', '%3D'), '='),
       CONCAT(',', CAST(@fencing_fences AS BINARY))) > 0
     OR (LENGTH(@fencing_token) > 0 AND needed = CAST(@fencing_resource AS BINARY))
+    OR (needed IS NULL AND TRUE)
     OR CAST(@fencing_guard AS BINARY) = 'off') IS NOT TRUE THEN
     BEGIN
       DECLARE policy TEXT DEFAULT 'order/{id}';
@@ -38,10 +41,11 @@ BEGIN
 END""",
     """CREATE OR REPLACE TRIGGER `fencegate_guard_orders_1c168adb00d2_new` AFTER UPDATE ON `orders` FOR EACH ROW
 BEGIN
-  DECLARE needed LONGBLOB DEFAULT CONCAT('order/', CAST(CONVERT(NEW.`id` USING utf8mb4) AS BINARY));
+  DECLARE needed LONGBLOB DEFAULT COALESCE(CONCAT('order/', CAST(CONVERT(NEW.`id` USING utf8mb4) AS BINARY)), CONCAT('order/', CAST(CONVERT(OLD.`id` USING utf8mb4) AS BINARY)));
   IF (LOCATE(CONCAT(',', REPLACE(REPLACE(REPLACE(needed, '%', '%25'), ',', '%2C'), '=', '%3D'), '='),
       CONCAT(',', CAST(@fencing_fences AS BINARY))) > 0
     OR (LENGTH(@fencing_token) > 0 AND needed = CAST(@fencing_resource AS BINARY))
+    OR (needed IS NULL AND FALSE)
     OR CAST(@fencing_guard AS BINARY) = 'off') IS NOT TRUE THEN
     BEGIN
       DECLARE policy TEXT DEFAULT 'order/{id}';
@@ -52,6 +56,9 @@ BEGIN
       SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = refusal;
     END;
   END IF;
+  IF CONCAT('order/', CAST(CONVERT(NEW.`id` USING utf8mb4) AS BINARY)) IS NULL AND (LENGTH(@fencing_fences) > 0 OR LENGTH(@fencing_token) > 0) THEN
+    SET @fencegate_guard_cleared_by = CONCAT_WS(',', CAST(@fencing_fences AS BINARY), CAST(@fencing_resource AS BINARY), CAST(@fencing_token AS BINARY));
+  END IF;
 END""",
     """CREATE OR REPLACE TRIGGER `fencegate_guard_orders_1c168adb00d2_delete` BEFORE DELETE ON `orders` FOR EACH ROW
 BEGIN
@@ -59,6 +66,7 @@ BEGIN
   IF (LOCATE(CONCAT(',', REPLACE(REPLACE(REPLACE(needed, '%', '%25'), ',', '%2C'), '=', '%3D'), '='),
       CONCAT(',', CAST(@fencing_fences AS BINARY))) > 0
     OR (LENGTH(@fencing_token) > 0 AND needed = CAST(@fencing_resource AS BINARY))
+    OR (needed IS NULL AND CAST(@fencegate_guard_cleared_by AS BINARY) = CONCAT_WS(',', CAST(@fencing_fences AS BINARY), CAST(@fencing_resource AS BINARY), CAST(@fencing_token AS BINARY)))
     OR CAST(@fencing_guard AS BINARY) = 'off') IS NOT TRUE THEN
     BEGIN
       DECLARE policy TEXT DEFAULT 'order/{id}';
@@ -85,7 +93,33 @@ BACKWARD = [
     AND EVENT_OBJECT_TABLE = 'orders' AND LOCATE('fencegate_guard_', TRIGGER_NAME) = 1),
   @@sql_mode, 'fencegate guard: a guarded table was renamed. First remove its guard under the old name')""",
 ]
-OPERATIONS = [migrations.RunSQL([*FORWARD], [*BACKWARD])]
+
+
+class RunGuardSQL(migrations.RunSQL):
+    """Does nothing on SQLite, which has no guard."""
+
+    def database_forwards(
+        self,
+        app_label: str,
+        schema_editor: BaseDatabaseSchemaEditor,
+        from_state: ProjectState,
+        to_state: ProjectState,
+    ) -> None:
+        if schema_editor.connection.vendor != "sqlite":
+            super().database_forwards(app_label, schema_editor, from_state, to_state)
+
+    def database_backwards(
+        self,
+        app_label: str,
+        schema_editor: BaseDatabaseSchemaEditor,
+        from_state: ProjectState,
+        to_state: ProjectState,
+    ) -> None:
+        if schema_editor.connection.vendor != "sqlite":
+            super().database_backwards(app_label, schema_editor, from_state, to_state)
+
+
+OPERATIONS = [RunGuardSQL([*FORWARD], [*BACKWARD])]
 
 
 class Migration(migrations.Migration):

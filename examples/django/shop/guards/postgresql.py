@@ -1,6 +1,8 @@
 """Made by fencegate guard. Don't edit the SQL: fencegate verify compares it."""
 
 from django.db import migrations
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
+from django.db.migrations.state import ProjectState
 
 DEPENDENCIES: list[tuple[str, str]] = [("shop", "0001_orders")]
 
@@ -32,7 +34,7 @@ BEGIN
       EXECUTE format('DROP FUNCTION %s', item.tgfoid::regprocedure);
     END IF;
   END LOOP;
-  SELECT format('%s.fencegate_guard_orders_3a0ead13e16a()', relnamespace::regnamespace) INTO routine
+  SELECT format('%s.fencegate_guard_orders_9fd0ce90566a()', relnamespace::regnamespace) INTO routine
   FROM pg_catalog.pg_class WHERE oid = target;
   EXECUTE format('CREATE OR REPLACE FUNCTION %s RETURNS trigger LANGUAGE plpgsql
     SET search_path = pg_catalog, pg_temp SET DateStyle = iso AS %L', routine, $body$
@@ -40,18 +42,34 @@ BEGIN
     policy TEXT DEFAULT 'order/{id}';
     fences text := nullif(current_setting('fencegate.fences', true), '');
     token text := nullif(current_setting('fencegate.token', true), '');
+    old_lock text := 'order/' || OLD.\"id\"::text;
+    new_lock text := 'order/' || NEW.\"id\"::text;
     needed text;
+    is_own boolean;
+    place point;
+    page text;
+    notes text;
   BEGIN
-    FOREACH needed IN ARRAY CASE TG_OP
-      WHEN 'UPDATE' THEN ARRAY['order/' || OLD.\"id\"::text, 'order/' || NEW.\"id\"::text]
-      WHEN 'INSERT' THEN ARRAY['order/' || NEW.\"id\"::text]
-      ELSE ARRAY['order/' || OLD.\"id\"::text]
+    IF current_setting('fencing.guard', true) = 'off' THEN
+      RETURN NEW;
+    END IF;
+    FOREACH needed IN ARRAY CASE
+      WHEN TG_NAME = 'fencegate_guard_notes' THEN ARRAY[]::text[]
+      WHEN old_lock <> new_lock THEN ARRAY[old_lock, new_lock]
+      ELSE ARRAY[coalesce(old_lock, new_lock)]
     END LOOP
       CONTINUE WHEN
         strpos(',' || fences, ',' || replace(replace(replace(needed, '%', '%25'), ',', '%2C'), '=', '%3D') || '=') > 0
         OR (token IS NOT NULL AND needed = nullif(current_setting('fencegate.resource', true), ''))
-        OR current_setting('fencing.guard', true) = 'off'
-        OR (needed IS NULL AND TG_WHEN = 'BEFORE' AND TG_OP = 'UPDATE');
+        OR (needed IS NULL AND TG_WHEN = 'BEFORE' AND TG_OP = 'UPDATE')
+        OR (needed IS NULL AND TG_OP = 'INSERT' AND coalesce(fences, token) IS NOT NULL);
+      IF TG_OP IN ('UPDATE', 'DELETE') AND needed IS NOT DISTINCT FROM old_lock THEN
+        place := OLD.ctid::text::point;
+        page := ';' || TG_RELID || '/' || pg_relation_filenode(TG_RELID) || '/' || place[0]::bigint || ':';
+        notes := coalesce(current_setting('fencegate_guard.own_' || place[0]::bigint % 64, true), '');
+        is_own := strpos(split_part(split_part(notes, page, 2), ';', 1), ',' || place[1]::integer || ',') > 0;
+        CONTINUE WHEN is_own;
+      END IF;
       RAISE USING ERRCODE = 'ZF001',
         MESSAGE = format('fencegate: %s: this %s of %I %s',
           CASE WHEN coalesce(fences, token) IS NULL THEN 'missing-token' ELSE 'wrong-lock' END, TG_OP, TG_TABLE_NAME,
@@ -60,6 +78,30 @@ BEGIN
             ELSE 'meets a NULL key, which has no lock under ' || policy END),
         HINT = 'Take the lock before the transaction begins. A migration can use SET LOCAL fencing.guard = ''off''.';
     END LOOP;
+    IF (TG_OP = 'UPDATE' AND old_lock = new_lock AND is_own IS NULL) OR TG_OP = 'TRUNCATE' THEN
+      RETURN NEW;
+    ELSIF TG_OP = 'DELETE' THEN
+      IF (is_own IS NULL OR old_lock IS NULL) AND pg_partition_root(TG_RELID) IS NOT NULL THEN
+        notes := set_config('fencegate_guard.moved_at', extract(epoch FROM statement_timestamp())::text, true);
+      END IF;
+      RETURN NEW;
+    END IF;
+    place := CASE
+      WHEN TG_WHEN = 'BEFORE' THEN CASE WHEN old_lock IS NULL AND new_lock IS NOT NULL THEN OLD.ctid END
+      WHEN is_own OR new_lock IS NULL THEN NEW.ctid
+      WHEN TG_NAME <> 'fencegate_guard_notes' THEN NULL
+      WHEN coalesce(current_setting('fencegate_guard.moved_at', true), '') = ''
+        OR current_setting('fencegate_guard.moved_at') <> extract(epoch FROM statement_timestamp())::text THEN NEW.ctid
+    END::text::point;
+    IF place IS NOT NULL THEN
+      page := ';' || TG_RELID || '/' || pg_relation_filenode(TG_RELID) || '/' || place[0]::bigint || ':';
+      notes := coalesce(current_setting('fencegate_guard.own_' || place[0]::bigint % 64, true), '');
+      IF page IS NOT NULL AND octet_length(notes) < 16384 THEN
+        notes := set_config('fencegate_guard.own_' || place[0]::bigint % 64, CASE WHEN strpos(notes, page) > 0
+          THEN replace(notes, page, page || ',' || place[1]::integer)
+          ELSE page || ',' || place[1]::integer || ',' || notes END, true);
+      END IF;
+    END IF;
     RETURN NEW;
   END
   $body$);
@@ -70,6 +112,11 @@ BEGIN
     -- A partition gets the row triggers of its parent.
     CONTINUE WHEN item.relispartition AND item.id <> target;
     EXECUTE format('CREATE TRIGGER fencegate_guard_rows AFTER UPDATE OR DELETE ON %s FOR EACH ROW EXECUTE FUNCTION %s', item.id, routine);
+    -- A transaction may change its own new rows. The condition bounds what that costs in a bulk load.
+    EXECUTE format($notes$CREATE TRIGGER fencegate_guard_notes AFTER INSERT ON %s FOR EACH ROW WHEN (CASE
+      WHEN current_setting('fencegate_guard.count', true) = '100000' OR current_setting('fencing.guard', true) = 'off' THEN false
+      ELSE set_config('fencegate_guard.count', (concat('0', current_setting('fencegate_guard.count', true))::integer + 1)::text, true) <> ''
+    END) EXECUTE FUNCTION %s$notes$, item.id, routine);
     -- A row that moves to another partition fires no AFTER UPDATE.
     IF item.relkind = 'p' OR item.relispartition THEN
       EXECUTE format('CREATE TRIGGER fencegate_guard_moves BEFORE UPDATE ON %s FOR EACH ROW EXECUTE FUNCTION %s', item.id, routine);
@@ -102,7 +149,33 @@ BEGIN
 END
 $migration$""",
 ]
-OPERATIONS = [migrations.RunSQL([*FORWARD], [*BACKWARD])]
+
+
+class RunGuardSQL(migrations.RunSQL):
+    """Does nothing on SQLite, which has no guard."""
+
+    def database_forwards(
+        self,
+        app_label: str,
+        schema_editor: BaseDatabaseSchemaEditor,
+        from_state: ProjectState,
+        to_state: ProjectState,
+    ) -> None:
+        if schema_editor.connection.vendor != "sqlite":
+            super().database_forwards(app_label, schema_editor, from_state, to_state)
+
+    def database_backwards(
+        self,
+        app_label: str,
+        schema_editor: BaseDatabaseSchemaEditor,
+        from_state: ProjectState,
+        to_state: ProjectState,
+    ) -> None:
+        if schema_editor.connection.vendor != "sqlite":
+            super().database_backwards(app_label, schema_editor, from_state, to_state)
+
+
+OPERATIONS = [RunGuardSQL([*FORWARD], [*BACKWARD])]
 
 
 class Migration(migrations.Migration):

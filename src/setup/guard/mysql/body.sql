@@ -3,6 +3,7 @@ BEGIN
   IF (LOCATE(CONCAT(',', REPLACE(REPLACE(REPLACE(needed, '%', '%25'), ',', '%2C'), '=', '%3D'), '='),
       CONCAT(',', CAST(@fencing_fences AS BINARY))) > 0
     OR (LENGTH(@fencing_token) > 0 AND needed = CAST(@fencing_resource AS BINARY))
+    OR (needed IS NULL AND {passes_without_key})
     OR CAST(@fencing_guard AS BINARY) = 'off') IS NOT TRUE THEN
     BEGIN
       DECLARE policy TEXT DEFAULT '{label}';
@@ -13,4 +14,4 @@ BEGIN
       SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = refusal;
     END;
   END IF;
-END
+{note}END

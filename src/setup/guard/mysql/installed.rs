@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::{HOOKS, Hook, literal, schema};
-use crate::setup::guard::{Flaw, PREFIX, Policy, TableName, is_same_code};
+use crate::setup::guard::{Flaw, Format, PREFIX, Policy, TableName, is_same_code};
 
 /// A row of the answer.
 #[derive(Deserialize)]
@@ -52,8 +52,13 @@ pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<Policy, Flaw> {
     let table = table.ok_or(Flaw::NoTable)?;
     let first = triggers.first().ok_or(Flaw::MissingOrHidden)?;
     let policy = Policy::of_body(&first.body).ok_or_else(|| Flaw::Changed(first.name.clone()))?;
+    let has_first_format = |hook: &Hook| is_same_code(&first.body, &hook.body(&policy, Format::First));
+    let format = match HOOKS.iter().any(has_first_format) {
+        true => Format::First,
+        false => Format::Second,
+    };
     for hook in HOOKS.iter().filter(|hook| hook.serves(&policy)) {
-        check(hook, &policy, &triggers)?;
+        check(hook, &policy, format, &triggers)?;
     }
     if let Some((name, _)) = policy
         .pattern
@@ -68,12 +73,12 @@ pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<Policy, Flaw> {
     table.switch.map_or(Ok(policy), |name| Err(Flaw::TurnedOff(name)))
 }
 
-fn check(hook: &Hook, policy: &Policy, triggers: &[Trigger]) -> Result<(), Flaw> {
+fn check(hook: &Hook, policy: &Policy, format: Format, triggers: &[Trigger]) -> Result<(), Flaw> {
     let found = triggers
         .iter()
         .find(|one| one.timing == hook.timing && one.event == hook.event);
     let trigger = found.ok_or_else(|| Flaw::Incomplete(format!("{} {}", hook.timing, hook.event)))?;
-    match is_same_code(&trigger.body, &hook.body(policy)) {
+    match is_same_code(&trigger.body, &hook.body(policy, format)) {
         true => Ok(()),
         false if policy.pattern.columns().any(|(name, _)| name.contains('`')) => Err(Flaw::Garbled),
         false => Err(Flaw::Changed(trigger.name.clone())),

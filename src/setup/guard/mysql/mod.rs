@@ -2,12 +2,16 @@
 //!
 //! The old row is checked before its change. The new row is checked after it, when no other trigger can alter the key
 //! and `AUTO_INCREMENT` has its value.
+//!
+//! A trigger can't tell which transaction has written a row, so a new row needs its lock like any other. But Hibernate
+//! sets a child's key to NULL before it deletes the row. So the session notes which tokens have cleared a key, and
+//! these may delete rows without a key. They gain nothing by it: they could give such a row their own key first.
 
 mod installed;
 
 pub(super) use self::installed::{judge, question};
 use super::names::{Part, Spelling};
-use super::{Guard, PREFIX, Pattern, Policy, Product, TableName, is_plain, object_name};
+use super::{Format, Guard, PREFIX, Pattern, Policy, Product, TableName, is_plain, object_name};
 use crate::base::hex;
 
 /// One of the guard's triggers.
@@ -39,7 +43,7 @@ pub(super) fn install(Guard { table, policy }: &Guard, product: Product) -> Vec<
                     "CREATE"
                 },
                 hook.name(table),
-                hook.body(policy).trim_end()
+                hook.body(policy, Format::Second).trim_end()
             ));
         }
     }
@@ -79,15 +83,50 @@ impl Hook {
     }
 
     /// It has no comment, no escape and no `_utf8mb4`, because the catalogue would not show them.
-    fn body(&self, policy: &Policy) -> String {
-        let row = if self.timing == "BEFORE" { "OLD" } else { "NEW" };
+    fn body(&self, policy: &Policy, format: Format) -> String {
+        let old = resource(&policy.pattern, "OLD");
+        let new = resource(&policy.pattern, "NEW");
+        if let Format::First = format {
+            return format!(
+                include_str!("body_1.sql"),
+                resource = if self.timing == "BEFORE" { old } else { new },
+                label = policy.label(),
+                event = self.event,
+            );
+        }
+        let (resource, passes_without_key, note) = match (self.timing, self.event) {
+            (_, "INSERT") => (new, HAS_TOKEN.into(), None),
+            (_, "DELETE") => (
+                old,
+                format!("CAST(@fencegate_guard_cleared_by AS BINARY) = {TOKENS}"),
+                None,
+            ),
+            // The trigger after the update decides, because it knows the new key.
+            ("BEFORE", _) => (old, "TRUE".into(), None),
+            _ => (
+                format!("COALESCE({new}, {old})"),
+                "FALSE".into(),
+                Some(note_cleared_key(&new)),
+            ),
+        };
         format!(
             include_str!("body.sql"),
-            resource = resource(&policy.pattern, row),
+            resource = resource,
+            passes_without_key = passes_without_key,
+            note = note.unwrap_or_default(),
             label = policy.label(),
             event = self.event,
         )
     }
+}
+
+fn note_cleared_key(new: &str) -> String {
+    format!(
+        include_str!("note.sql"),
+        new = new,
+        has_token = HAS_TOKEN,
+        tokens = TOKENS
+    )
 }
 
 fn resource(pattern: &Pattern, row: &str) -> String {
@@ -216,6 +255,8 @@ fn identifier(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+const HAS_TOKEN: &str = "(LENGTH(@fencing_fences) > 0 OR LENGTH(@fencing_token) > 0)";
+const TOKENS: &str = "CONCAT_WS(',', CAST(@fencing_fences AS BINARY), CAST(@fencing_resource AS BINARY), CAST(@fencing_token AS BINARY))";
 const HOOKS: [Hook; 4] = [
     Hook::new("old", "BEFORE", "UPDATE"),
     Hook::new("new", "AFTER", "UPDATE"),

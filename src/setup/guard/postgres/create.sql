@@ -10,7 +10,7 @@
     -- A partition gets the row triggers of its parent.
     CONTINUE WHEN item.relispartition AND item.id <> target;
     EXECUTE format('CREATE TRIGGER {prefix}rows AFTER {events} ON %s FOR EACH ROW EXECUTE FUNCTION %s', item.id, routine);
-    -- A row that moves to another partition fires no AFTER UPDATE.
+{notes}    -- A row that moves to another partition fires no AFTER UPDATE.
     IF item.relkind = 'p' OR item.relispartition THEN
       EXECUTE format('CREATE TRIGGER {prefix}moves BEFORE UPDATE ON %s FOR EACH ROW EXECUTE FUNCTION %s', item.id, routine);
     END IF;

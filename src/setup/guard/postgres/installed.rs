@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use super::{TREE, body, table_literal};
 use crate::base::cold::CollectCold;
-use crate::setup::guard::{Flaw, PREFIX, Policy, TableName, is_same_code};
+use crate::setup::guard::{Flaw, Format, PREFIX, Policy, TableName, is_same_code};
 
 /// The named table, which comes first, or one below it.
 #[derive(Deserialize)]
@@ -46,11 +46,18 @@ pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<Policy, Flaw> {
     let table = members.first().ok_or(Flaw::NoTable)?;
     let first = table.triggers.first().ok_or(Flaw::Missing)?;
     let policy = Policy::of_body(&first.body).ok_or_else(|| Flaw::Changed(first.name.clone()))?;
-    let body = body(&policy);
+    let format = match is_same_code(&first.body, &body(&policy, Format::First)) {
+        true => Format::First,
+        false => Format::Second,
+    };
+    let body = body(&policy, format);
     let inserts = if policy.covers_inserts { INSERT } else { 0 };
     for member in &members {
         member.check("rows", ROW | UPDATE | DELETE | inserts, &body)?;
         member.check("truncate", BEFORE | TRUNCATE, &body)?;
+        if matches!(format, Format::Second) && !policy.covers_inserts {
+            member.check("notes", ROW | INSERT, &body)?;
+        }
         if member.has_moves {
             member.check("moves", ROW | BEFORE | UPDATE, &body)?;
         }
@@ -75,7 +82,9 @@ impl Member {
             return Err(Flaw::Incomplete(shown));
         };
         let has_function = trigger.settings == SETTINGS && is_same_code(&trigger.body, body);
-        if trigger.kind != kind || trigger.is_limited || !has_function {
+        // A condition of `notes` can only make the guard refuse more.
+        let has_gap = trigger.is_limited && suffix != "notes";
+        if trigger.kind != kind || has_gap || !has_function {
             return Err(Flaw::Changed(shown));
         }
         match trigger.firing {

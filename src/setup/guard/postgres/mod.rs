@@ -2,26 +2,40 @@
 //!
 //! Rows are checked after their change, because then no other trigger can alter the key. The trigger `moves` runs before
 //! it. A generated column is still NULL there, so that trigger leaves NULL keys to the later one.
+//!
+//! A row is the transaction's *own* if the transaction has inserted it, or has set its key to NULL. A change of it needs
+//! no lock for the old key. `xmin` can't prove that: an updated row has the same one, and so can a frozen row after a
+//! wraparound. So the trigger notes the `ctid` of each own row in local settings, as `;TABLE/FILE/PAGE:,ITEM,ITEM,`.
+//! The server drops the notes with their savepoint or transaction, and gives no other row that place until then.
+//! A full setting takes no more notes, and a row without a note needs its lock.
+//!
+//! A move to another partition fires `DELETE` and then `INSERT`. `moved_at` keeps that `INSERT` from making an existing
+//! row an own one. `moves` notes a row that gets its first key, because that `DELETE` sees only the NULL.
 
 mod installed;
 
 pub(super) use self::installed::{judge, question};
 use super::names::{Part, Spelling};
-use super::{Guard, PREFIX, Pattern, Policy, TableName, is_plain, object_name};
+use super::{Format, Guard, PREFIX, Pattern, Policy, TableName, is_plain, object_name};
 
 pub(super) fn install(Guard { table, policy }: &Guard) -> String {
-    let body = body(policy);
+    let body = body(policy, Format::Second);
+    let (events, notes) = match policy.covers_inserts {
+        // The transaction has the lock of each key that it inserts, so these rows need no notes.
+        true => ("INSERT OR UPDATE OR DELETE", String::new()),
+        false => (
+            "UPDATE OR DELETE",
+            format!(include_str!("notes.sql"), prefix = PREFIX),
+        ),
+    };
     let creation = format!(
         include_str!("create.sql"),
         // A renamed table keeps its function. A new table with the old name must not give it another body.
         function = object_name(table, &format!("{}\n{body}", table.name)),
         body = body,
+        events = events,
+        notes = notes,
         prefix = PREFIX,
-        events = if policy.covers_inserts {
-            "INSERT OR UPDATE OR DELETE"
-        } else {
-            "UPDATE OR DELETE"
-        },
     );
     let checks = String::from_iter(policy.pattern.columns().map(check_column));
     block(table, &checks, &creation)
@@ -63,13 +77,22 @@ fn check_column((name, spelling): (&str, Spelling)) -> String {
 }
 
 /// `OLD` is NULL for `TRUNCATE`, so that passes only under a pattern without columns.
-fn body(policy: &Policy) -> String {
-    format!(
-        include_str!("body.sql"),
-        label = policy.label(),
-        old = resource(&policy.pattern, "OLD"),
-        new = resource(&policy.pattern, "NEW"),
-    )
+fn body(policy: &Policy, format: Format) -> String {
+    let label = policy.label();
+    let old = resource(&policy.pattern, "OLD");
+    let new = resource(&policy.pattern, "NEW");
+    match format {
+        Format::First => format!(include_str!("body_1.sql"), label = label, old = old, new = new),
+        Format::Second => format!(
+            include_str!("body.sql"),
+            label = label,
+            old = old,
+            new = new,
+            prefix = PREFIX,
+            page = PAGE,
+            setting = SETTING,
+        ),
+    }
 }
 
 fn resource(pattern: &Pattern, row: &str) -> String {
@@ -107,5 +130,10 @@ fn field(row: &str, name: &str) -> String {
     }
 }
 
+/// The heading of a page's notes. A rewrite of the table, as by `CLUSTER`, moves the rows and changes the file.
+const PAGE: &str =
+    "';' || TG_RELID || '/' || pg_relation_filenode(TG_RELID) || '/' || place[0]::bigint || ':'";
+/// Each note copies its whole setting, so the pages are spread over several.
+const SETTING: &str = "'fencegate_guard.own_' || place[0]::bigint % 64";
 /// A query for `target`, its partitions, and the tables that inherit from it.
 const TREE: &str = include_str!("tree.sql").trim_ascii_end();

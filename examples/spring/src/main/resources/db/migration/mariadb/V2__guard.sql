@@ -20,6 +20,7 @@ BEGIN
   IF (LOCATE(CONCAT(',', REPLACE(REPLACE(REPLACE(needed, '%', '%25'), ',', '%2C'), '=', '%3D'), '='),
       CONCAT(',', CAST(@fencing_fences AS BINARY))) > 0
     OR (LENGTH(@fencing_token) > 0 AND needed = CAST(@fencing_resource AS BINARY))
+    OR (needed IS NULL AND TRUE)
     OR CAST(@fencing_guard AS BINARY) = 'off') IS NOT TRUE THEN
     BEGIN
       DECLARE policy TEXT DEFAULT 'order/{id}';
@@ -35,10 +36,11 @@ DELIMITER ;
 DELIMITER //
 CREATE OR REPLACE TRIGGER `fencegate_guard_orders_1c168adb00d2_new` AFTER UPDATE ON `orders` FOR EACH ROW
 BEGIN
-  DECLARE needed LONGBLOB DEFAULT CONCAT('order/', CAST(CONVERT(NEW.`id` USING utf8mb4) AS BINARY));
+  DECLARE needed LONGBLOB DEFAULT COALESCE(CONCAT('order/', CAST(CONVERT(NEW.`id` USING utf8mb4) AS BINARY)), CONCAT('order/', CAST(CONVERT(OLD.`id` USING utf8mb4) AS BINARY)));
   IF (LOCATE(CONCAT(',', REPLACE(REPLACE(REPLACE(needed, '%', '%25'), ',', '%2C'), '=', '%3D'), '='),
       CONCAT(',', CAST(@fencing_fences AS BINARY))) > 0
     OR (LENGTH(@fencing_token) > 0 AND needed = CAST(@fencing_resource AS BINARY))
+    OR (needed IS NULL AND FALSE)
     OR CAST(@fencing_guard AS BINARY) = 'off') IS NOT TRUE THEN
     BEGIN
       DECLARE policy TEXT DEFAULT 'order/{id}';
@@ -49,6 +51,9 @@ BEGIN
       SIGNAL SQLSTATE '45000' SET MESSAGE_TEXT = refusal;
     END;
   END IF;
+  IF CONCAT('order/', CAST(CONVERT(NEW.`id` USING utf8mb4) AS BINARY)) IS NULL AND (LENGTH(@fencing_fences) > 0 OR LENGTH(@fencing_token) > 0) THEN
+    SET @fencegate_guard_cleared_by = CONCAT_WS(',', CAST(@fencing_fences AS BINARY), CAST(@fencing_resource AS BINARY), CAST(@fencing_token AS BINARY));
+  END IF;
 END//
 DELIMITER ;
 DELIMITER //
@@ -58,6 +63,7 @@ BEGIN
   IF (LOCATE(CONCAT(',', REPLACE(REPLACE(REPLACE(needed, '%', '%25'), ',', '%2C'), '=', '%3D'), '='),
       CONCAT(',', CAST(@fencing_fences AS BINARY))) > 0
     OR (LENGTH(@fencing_token) > 0 AND needed = CAST(@fencing_resource AS BINARY))
+    OR (needed IS NULL AND CAST(@fencegate_guard_cleared_by AS BINARY) = CONCAT_WS(',', CAST(@fencing_fences AS BINARY), CAST(@fencing_resource AS BINARY), CAST(@fencing_token AS BINARY)))
     OR CAST(@fencing_guard AS BINARY) = 'off') IS NOT TRUE THEN
     BEGIN
       DECLARE policy TEXT DEFAULT 'order/{id}';

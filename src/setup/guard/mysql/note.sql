@@ -1,0 +1,3 @@
+  IF {new} IS NULL AND {has_token} THEN
+    SET @fencegate_guard_cleared_by = {tokens};
+  END IF;
