@@ -2,14 +2,11 @@ package io.fencegate;
 
 import java.time.Duration;
 import java.time.Instant;
-import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.SortedSet;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
-import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import net.javacrumbs.shedlock.core.ClockProvider;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
@@ -26,37 +23,34 @@ public final class FencedLockProvider implements ExtensibleLockProvider {
     private static final AtomicLong HOLDERS = new AtomicLong(Long.MIN_VALUE);
 
     private final RedissonClient redisson;
+    /** Null outside test mode. */
+    private volatile TestTasks testTasks = TestLocks.areChosen() ? new TestTasks() : null;
 
     /** A task's name is the name of its RLock, and of its resource. */
     public FencedLockProvider(RedissonClient redisson) {
         this.redisson = Objects.requireNonNull(redisson, "redisson");
+        RedissonHolder.requireSupportedVersion();
     }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         String name = configuration.getName();
-        SortedSet<String> names = Tokens.sorted(List.of(name));
-        Call outer = Scope.call();
-        if (outer != null && outer.tokens().has(name)) {
-            // Also if that lock has expired, because a call must not get a second token.
-            return Optional.empty();
+        if (testTasks != null) {
+            return testTasks.lock(configuration);
         }
-        Lease lease = new Lease(new RedissonHolder(redisson, redisson.getLock(name), HOLDERS.incrementAndGet()), configuration);
-        try {
-            return Optional.of(new TaskLock(lease, Scope.lock(names, lease)));
-        } catch (LockUnavailableException error) {
-            if (error.getCause() instanceof TimeoutException) {
-                return Optional.empty();
-            }
-            throw error;
-        }
+        RedissonHolder holder = new RedissonHolder(redisson, redisson.getLock(name), HOLDERS.incrementAndGet());
+        return TaskLock.take(name, new Lease(holder, configuration), false);
+    }
+
+    void enterTestMode() {
+        testTasks = new TestTasks();
     }
 
     private static long msUntil(Instant time) {
         return Duration.between(ClockProvider.now(), time).toMillis();
     }
 
-    private static final class Lease implements Locks {
+    private static final class Lease implements TaskLock.Lease {
         private final RedissonHolder holder;
         private volatile LockConfiguration times;
 
@@ -66,13 +60,22 @@ public final class FencedLockProvider implements ExtensibleLockProvider {
         }
 
         @Override
-        public Held acquire(String name) throws InterruptedException, ExecutionException, TimeoutException {
+        public Optional<Locks.Held> tryAcquire() throws InterruptedException, ExecutionException, TimeoutException {
             // Redisson would take 0 for a lock without an end.
             long leaseMs = Math.max(1, msUntil(times.getLockAtMostUntil()));
             if (!holder.lock().tryLockAsync(0, leaseMs, TimeUnit.MILLISECONDS, holder.thread()).get()) {
-                throw new TimeoutException("It is busy.");
+                return Optional.empty();
             }
-            return holder.draw(this::release);
+            return Optional.of(holder.draw(this::release));
+        }
+
+        @Override
+        public boolean extend(LockConfiguration extended) {
+            boolean isHeld = holder.expireAfter(extended.getLockAtMostFor().toMillis());
+            if (isHeld) {
+                times = extended;
+            }
+            return isHeld;
         }
 
         private void release() throws InterruptedException, ExecutionException {
@@ -82,30 +85,6 @@ public final class FencedLockProvider implements ExtensibleLockProvider {
             } else {
                 holder.lock().unlockAsync(holder.thread()).get();
             }
-        }
-    }
-
-    /** Stays valid after a failed {@code extend}, because only {@code unlock} takes the token from the thread. */
-    private record TaskLock(Lease lease, Scope scope, AtomicBoolean unlocked) implements SimpleLock {
-        TaskLock(Lease lease, Scope scope) {
-            this(lease, scope, new AtomicBoolean());
-        }
-
-        @Override
-        public void unlock() {
-            if (!unlocked.getAndSet(true)) {
-                scope.end(null);
-            }
-        }
-
-        @Override
-        public Optional<SimpleLock> extend(Duration atMost, Duration atLeast) {
-            LockConfiguration times = new LockConfiguration(ClockProvider.now(), lease.times.getName(), atMost, atLeast);
-            if (unlocked.get() || !lease.holder.expireAfter(atMost.toMillis())) {
-                return Optional.empty();
-            }
-            lease.times = times;
-            return Optional.of(this);
         }
     }
 }

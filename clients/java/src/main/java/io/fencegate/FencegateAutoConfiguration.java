@@ -1,6 +1,5 @@
 package io.fencegate;
 
-import net.javacrumbs.shedlock.core.LockProvider;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 import org.redisson.api.RedissonClient;
@@ -13,12 +12,14 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Fallback;
+import org.springframework.context.annotation.Import;
 import org.springframework.core.Ordered;
 import org.springframework.core.env.Environment;
 
 /** Spring Boot finds this class by itself. It makes the {@link Fences} bean, and fences the stores. */
 @AutoConfiguration
 @AutoConfigureOrder(Ordered.LOWEST_PRECEDENCE) // Any starter may make the lock client.
+@Import(ShedLockConfiguration.class)
 public final class FencegateAutoConfiguration {
     private FencegateAutoConfiguration() {
     }
@@ -60,17 +61,6 @@ public final class FencegateAutoConfiguration {
         @Fallback
         Locks fencegateCuratorLocks(CuratorFramework curator, Environment environment) {
             return new CuratorLocks(curator, Settings.of(environment).waitMax());
-        }
-    }
-
-    @Configuration(proxyBeanMethods = false)
-    @ConditionalOnClass({RedissonClient.class, LockProvider.class})
-    @ConditionalOnBean(RedissonClient.class)
-    static class WithShedLock {
-        @Bean
-        @ConditionalOnMissingBean
-        LockProvider fencegateLockProvider(RedissonClient redisson) {
-            return new FencedLockProvider(redisson);
         }
     }
 }

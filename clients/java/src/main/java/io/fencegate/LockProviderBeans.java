@@ -1,0 +1,87 @@
+package io.fencegate;
+
+import java.lang.reflect.Modifier;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.IdentityHashMap;
+import java.util.List;
+import java.util.Set;
+import net.javacrumbs.shedlock.core.DefaultLockManager;
+import net.javacrumbs.shedlock.core.LockProvider;
+import net.javacrumbs.shedlock.core.LockingTaskExecutor;
+import org.springframework.aop.framework.AopProxyUtils;
+import org.springframework.aop.scope.ScopedObject;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.core.Ordered;
+import org.springframework.util.ReflectionUtils;
+
+/** Warns of each provider of ShedLock that isn't fenced. In test mode, it tells the fenced ones instead. It replaces no bean. */
+final class LockProviderBeans implements BeanPostProcessor, Ordered {
+    private final boolean isTest;
+
+    LockProviderBeans(boolean isTest) {
+        this.isTest = isTest;
+    }
+
+    /** Spring makes ordered processors first. So this one also sees a provider that another processor needs. */
+    @Override
+    public int getOrder() {
+        return HIGHEST_PRECEDENCE;
+    }
+
+    @Override
+    public Object postProcessAfterInitialization(Object bean, String name) {
+        if (takesLocks(bean)) {
+            visit(bean, name, Collections.newSetFromMap(new IdentityHashMap<>()));
+        }
+        return bean;
+    }
+
+    private void visit(Object part, String bean, Set<Object> seen) {
+        // The target of a scoped proxy is a bean too.
+        if (!seen.add(part) || part instanceof ScopedObject) {
+            return;
+        }
+        if (part instanceof FencedJdbcLockProvider || part instanceof FencedLockProvider) {
+            if (isTest) {
+                enterTestMode(part);
+            }
+            return;
+        }
+        List<Object> wrapped = wrappedBy(part);
+        wrapped.forEach(inner -> visit(inner, bean, seen));
+        if (wrapped.isEmpty() && part instanceof LockProvider && !isTest) {
+            System.getLogger("io.fencegate").log(System.Logger.Level.WARNING, "The bean " + bean + " uses " + part.getClass().getName()
+                + ", which is not fenced. A task that outlives lockAtMostFor can still write. Make a JDBC provider with "
+                + "new FencedJdbcLockProvider(dataSource, source -> ...), or use FencedLockProvider with Redisson.");
+        }
+    }
+
+    private static void enterTestMode(Object provider) {
+        if (provider instanceof FencedJdbcLockProvider jdbc) {
+            jdbc.enterTestMode();
+        } else {
+            ((FencedLockProvider) provider).enterTestMode();
+        }
+    }
+
+    /** Wrappers such as KeepAliveLockProvider don't tell their provider. So this looks at all fields, whatever their names are. */
+    private static List<Object> wrappedBy(Object wrapper) {
+        Object target = AopProxyUtils.getSingletonTarget(wrapper);
+        if (target != null) {
+            return List.of(target);
+        }
+        List<Object> wrapped = new ArrayList<>();
+        try {
+            ReflectionUtils.doWithFields(wrapper.getClass(), field -> wrapped.add(field.get(wrapper)),
+                field -> !Modifier.isStatic(field.getModifiers()) && field.trySetAccessible());
+        } catch (IllegalStateException fieldOfMissingClass) {
+            return List.of();
+        }
+        return wrapped.stream().filter(LockProviderBeans::takesLocks).toList();
+    }
+
+    private static boolean takesLocks(Object part) {
+        return part instanceof LockProvider || part instanceof LockingTaskExecutor || part instanceof DefaultLockManager;
+    }
+}
