@@ -9,10 +9,13 @@ import tempfile
 from contextlib import ExitStack
 from pathlib import Path
 
+import django_project
 import pytest
+from comparison import Lock
 from fencegate import Fences
 from fencegate.redis import RedisLocks
 from sqlalchemy.util import greenlet_spawn
+from sqlalchemy_engines import ASYNC, SYNC, Engines
 from world import Row, World
 
 LOOP = asyncio.new_event_loop()
@@ -72,3 +75,32 @@ def row(world, store):
 @pytest.fixture
 def other(world, store):
     return Row(world, store)
+
+
+@pytest.fixture(params=["plain", "hold", "transaction"])
+def lock(request, world):
+    return Lock(request.param, world.redis)
+
+
+@pytest.fixture(scope="session")
+def project(world):
+    yield from django_project.set_up(world)
+
+
+@pytest.fixture(scope="session")
+def all_engines(world, loop):
+    engines = {driver: Engines(world, driver) for driver in SYNC + ASYNC}
+    yield engines
+    for ways in engines.values():
+        for engine in ways.values():
+            loop.run_until_complete(greenlet_spawn(engine.dispose))
+
+
+@pytest.fixture(params=SYNC + ASYNC)
+def driver(request):
+    return request.param
+
+
+@pytest.fixture
+def engines(all_engines, driver):
+    return all_engines[driver]

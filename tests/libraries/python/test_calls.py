@@ -164,7 +164,8 @@ async def test_sibling_tasks_share_the_token_and_take_turns(fences):
     assert steps == ["1", "end", "1", "end"]
 
 
-async def test_task_that_outlives_its_call_keeps_the_token_until_it_locks_again(fences, locks):
+@pytest.mark.parametrize("is_carried", [True, False])
+async def test_task_that_outlives_its_call_keeps_the_token_only_with_carry(fences, locks, is_carried):
     go = asyncio.Event()
 
     async def late():
@@ -175,9 +176,19 @@ async def test_task_that_outlives_its_call_keeps_the_token_until_it_locks_again(
             return before, token(fences)
 
     async with fences.hold("a"):
-        task = asyncio.create_task(late())
+        task = asyncio.create_task(fences.carry(late)() if is_carried else late())
     go.set()
-    assert await task == ("1", "2")
+    assert await task == ("1" if is_carried else None, "2")
+
+
+async def test_without_sharing_only_a_carried_task_joins_the_call(locks):
+    fences = Fences(locks, headers_only=True, share=False)
+    async with fences.hold("a"):
+        await enter(fences)
+        await asyncio.create_task(fences.carry(enter)(fences))
+        with pytest.raises(LockNotTakenError):
+            await asyncio.create_task(enter(fences))
+    assert locks.taken == ["a"]
 
 
 async def enter(fences):

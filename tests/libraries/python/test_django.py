@@ -2,16 +2,12 @@
 
 import asyncio
 import io
-import os
 import pickle
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 
-import django
 import pytest
 from asgiref.sync import async_to_sync
-from django.apps import apps
-from django.conf import settings
 from django.db import IntegrityError, OperationalError, connections, transaction
 from django.db.models import F
 from django.db.transaction import atomic
@@ -19,30 +15,18 @@ from django.http import HttpResponse
 from django.test import AsyncClient, Client
 from django.test.utils import CaptureQueriesContext
 from django.urls import path
-from fencegate import CommitUnknownError, FencedError, Reason, UsageError
+from django_project import orders, pay, run, urlpatterns
+from fencegate import (
+    AlreadyCommittedError,
+    CommitUnknownError,
+    FencedError,
+    Reason,
+    UsageError,
+)
 from world import refused
 
-urlpatterns = []
+pytestmark = pytest.mark.usefixtures("project")
 only_postgres = pytest.mark.parametrize("store", ["postgres"])
-
-
-@pytest.fixture(scope="module", autouse=True)
-def project(world):
-    databases = {name: {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"} for name in ("default", "notes")}
-    for store, backend in (("postgres", "postgresql"), ("mysql", "mysql")):
-        login = {"ENGINE": f"django.db.backends.{backend}", "HOST": "127.0.0.1", "NAME": "shop", "USER": "app", "PASSWORD": "secret"}
-        for way in ("pass", "deny", "direct", "observe", "relay"):
-            databases[f"{store}-{way}"] = login | {"PORT": world.port[store, way]}
-        databases[f"{store}-manual"] = databases[f"{store}-deny"] | {"AUTOCOMMIT": False}
-    pool = {"pool": {"min_size": 1}, "server_side_binding": True} if "DJANGO_DRIVER" not in os.environ else {}
-    databases["postgres-special"] = databases["postgres-deny"] | {"OPTIONS": pool | {"isolation_level": 3}, "CONN_HEALTH_CHECKS": True}
-    databases["mysql-special"] = databases["mysql-deny"] | {"OPTIONS": {"isolation_level": "repeatable read"}}
-    installed = ["fencegate.django", "django.contrib.postgres", "bank"]
-    settings.configure(DATABASES=databases, INSTALLED_APPS=installed, FENCEGATE_UNFENCED=["notes"], ROOT_URLCONF=__name__, SECRET_KEY="test")
-    django.setup()
-    yield
-    connections.close_all()
-    connections["postgres-special"].close_pool()
 
 
 @pytest.fixture(params=["postgres", "mysql"])
@@ -58,22 +42,6 @@ def db(store):
 @pytest.fixture(params=[atomic, lambda _: ExitStack()], ids=["atomic", "autocommit"])
 def scope(request):
     return request.param
-
-
-def orders(db):
-    return apps.get_model("bank.Order").objects.using(db)
-
-
-def pay(db, row):
-    order = orders(db).get(id=row.id)
-    order.paid += 1
-    order.save()
-
-
-def run(db, sql):
-    with connections[db].cursor() as cursor:
-        cursor.execute(sql)
-        return list(cursor) if cursor.description else None
 
 
 @pytest.mark.parametrize("way", ["deny", "special"])
@@ -298,7 +266,7 @@ def test_thread_has_the_token_only_with_carry(fences, db, row):
             with refused(Reason.MISSING_TOKEN):
                 pool.submit(pay, db, row).result()
         row.take_over()
-        with refused():
+        with pytest.raises(AlreadyCommittedError):
             pool.submit(carried, db, row).result()
         pool.submit(connections.close_all)
     assert row.paid == 101

@@ -143,3 +143,15 @@ async def test_cancellation_at_each_step_leaves_no_lock(world, row):
                 await asyncio.wait(others)
             assert task.cancelled() and not world.redis.exists(row.name)
         await task
+
+
+@pytest.mark.parametrize("kind", [redis.Redis, redis.asyncio.Redis], ids=["sync", "async"])
+async def test_lease_is_renewed_but_never_that_of_another_holder(world, row, kind):
+    client = kind(host="127.0.0.1", port=world.ports[6379])
+    async with Fences(RedisLocks(client, timeout=1.5, renew=True), headers_only=True).hold(row.name):
+        world.redis.persist(row.name)
+        while world.redis.ttl(row.name) == -1:
+            await asyncio.sleep(0.02)
+        world.redis.set(row.name, "another holder")
+        await asyncio.sleep(0.6)
+    assert (world.redis.get(row.name), world.redis.ttl(row.name)) == (b"another holder", -1)

@@ -6,7 +6,13 @@ from contextlib import suppress
 
 import pytest
 import redis
-from fencegate import CommitUnknownError, FencedError, Fences, Reason, UsageError
+from fencegate import (
+    AlreadyCommittedError,
+    CommitUnknownError,
+    Fences,
+    Reason,
+    UsageError,
+)
 from fencegate.redis import RedisLocks, attach
 from redis.backoff import NoBackoff
 from world import refused
@@ -60,7 +66,7 @@ async def test_read_shuts_the_older_holder_out(world, client, fences, row):
 
 @pytest.mark.parametrize("transaction", [True, False])
 async def test_pipeline_has_its_own_replies_and_hides_no_refusal(client, fences, row, transaction):
-    with refused(), fences.hold(row.name), suppress(FencedError):
+    with pytest.raises(AlreadyCommittedError), fences.hold(row.name), suppress(AlreadyCommittedError):
         pipeline = client.pipeline(transaction)
         assert await done(pipeline.incr(row.key).mget([]).get(row.key).execute()) == [1, [], b"1"]
         with pytest.raises(redis.ResponseError, match="# 1 .*WRONGTYPE"):
@@ -68,6 +74,14 @@ async def test_pipeline_has_its_own_replies_and_hides_no_refusal(client, fences,
         row.take_over()
         await done(pipeline.incr(row.key).execute(raise_on_error=False))
     assert row.paid == 101
+
+
+async def test_refused_write_after_reads_allows_another_try(client, fences, row):
+    with refused(), fences.hold(row.name):
+        await done(client.pipeline().get(row.key).ttl(row.key).execute())
+        row.take_over()
+        await done(client.incr(row.key))
+    assert row.paid == 100
 
 
 async def test_pipeline_never_gets_a_later_token(client, fences, row):
@@ -89,7 +103,7 @@ async def test_watch_works(client, fences, row):
         pipeline.multi()
         return await done(pipeline.set(row.key, paid + 1).execute())
 
-    with refused(), fences.hold(row.name):
+    with pytest.raises(AlreadyCommittedError), fences.hold(row.name):
         assert await add_one(client.ping) == [True]
         with pytest.raises(redis.WatchError):
             await add_one(lambda: client.incr(row.key, 10))

@@ -8,63 +8,15 @@ import pytest
 import sqlalchemy as sa
 from fencegate import CommitUnknownError, FencedError, Reason, UsageError
 from fencegate.sqlalchemy import attach
-from programs import IS_LONG
 from sqlalchemy import text
-from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession, create_async_engine
-from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
-from sqlalchemy.util import greenlet_spawn
+from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
+from sqlalchemy.orm import Session
+from sqlalchemy_engines import ASYNC, SYNC, Base, Order
 from world import refused
 
-SYNC = ["postgresql+psycopg", "mysql+pymysql"] + ["postgresql+psycopg2", "mariadb+mysqldb"] * IS_LONG
-ASYNC = ["postgresql+asyncpg"] + ["postgresql+psycopg_async", "mysql+aiomysql", "mysql+asyncmy"] * IS_LONG
 only_async = pytest.mark.parametrize("driver", ASYNC)
 only_postgres = pytest.mark.parametrize("driver", [name for name in SYNC + ASYNC if "postgres" in name])
 only_mysql = pytest.mark.parametrize("driver", [name for name in SYNC + ASYNC if "postgres" not in name])
-
-
-class Base(DeclarativeBase):
-    pass
-
-
-class Order(Base):
-    __tablename__ = "orders"
-    id: Mapped[int] = mapped_column(primary_key=True)
-    paid: Mapped[int]
-
-
-class Engines(dict):
-    """One driver's engine for each way. It first connects inside some test's call."""
-
-    def __init__(self, world, driver):
-        self.world, self.driver = world, driver
-        self.store = "postgres" if "postgres" in driver else "mysql"
-        self.is_async = driver in ASYNC
-
-    def __missing__(self, way):
-        url = f"{self.driver}://app:secret@127.0.0.1:{self.world.port[self.store, way]}/shop"
-        engine = (create_async_engine if self.is_async else sa.create_engine)(url, pool_pre_ping=way == "deny")
-        attach(engine)
-        attach(engine)
-        return self.setdefault(way, getattr(engine, "sync_engine", engine))
-
-
-@pytest.fixture(scope="module")
-def all_engines(world, loop):
-    engines = {driver: Engines(world, driver) for driver in SYNC + ASYNC}
-    yield engines
-    for ways in engines.values():
-        for engine in ways.values():
-            loop.run_until_complete(greenlet_spawn(engine.dispose))
-
-
-@pytest.fixture(params=SYNC + ASYNC)
-def driver(request):
-    return request.param
-
-
-@pytest.fixture
-def engines(all_engines, driver):
-    return all_engines[driver]
 
 
 @pytest.fixture
@@ -216,13 +168,24 @@ def test_session_from_another_context_serves_nothing_old(engines, fences, row):
             order.paid += 1
             session.commit()
         contextvars.Context().run(session.get, Order, row.id)
+        row.take_over()
+        with fences.hold(row.name):
+            assert session.get(Order, row.id).paid == 300
+        assert not session.in_transaction()
+        contextvars.Context().run(session.get, Order, row.id, with_for_update=True)
         with pytest.raises(UsageError, match="before the lock"), fences.hold(row.name):
             session.get(Order, row.id)
 
 
 def test_new_lock_is_refused_with_open_work_and_drops_nothing(engines, fences, row):
     with Session(engines["pass"]) as session:
-        for begin in (session.begin, lambda: session.get(Order, row.id), lambda: session.add(Order(id=-row.id, paid=5))):
+        for begin in (
+            session.begin,
+            lambda: session.get(Order, row.id, with_for_update=True),
+            lambda: session.add(Order(id=-row.id, paid=5)),
+            lambda: session.execute(sa.insert(Order).values(id=row.id + 2_000_000, paid=0)),
+            lambda: session.execute(text(row.select).execution_options(yield_per=1)).all(),
+        ):
             begin()
             with pytest.raises(UsageError, match=r"commit\(\) or rollback\(\)"), fences.hold(row.name):
                 pass

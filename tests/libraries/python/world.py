@@ -173,3 +173,8 @@ FENCE = {
     "postgres": "SELECT set_config('fencegate.resource', %s, true), fencegate.set_config('fencegate.token', %s, true)",
     "mysql": "SET fencegate = ON, @fencing_resource = %s, @fencing_token = %s",
 }
+WITHOUT_GUARD = {
+    "postgres": {"options": "-c fencing.guard=off"},
+    "asyncpg": {"server_settings": {"fencing.guard": "off"}},
+    "mysql": {"init_command": "SET @fencing_guard = 'off'"},
+}

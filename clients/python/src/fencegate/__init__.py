@@ -1,6 +1,7 @@
-"""Takes a lock, and sends its fencing token with all work inside `Fences.hold`. Only the gate judges tokens."""
+"""Takes a lock, and sends its fencing token with the work under that lock. Only the gate judges tokens."""
 
 from ._errors import (
+    AlreadyCommittedError,
     CommitUnknownError,
     FencedError,
     LockNotTakenError,
@@ -9,5 +10,16 @@ from ._errors import (
 )
 from ._fences import Fences
 from ._locks import Locks
+from ._test_mode import use_test_mode
 
-__all__ = ["CommitUnknownError", "FencedError", "Fences", "LockNotTakenError", "Locks", "Reason", "UsageError"]
+__all__ = [
+    "AlreadyCommittedError",
+    "CommitUnknownError",
+    "FencedError",
+    "Fences",
+    "LockNotTakenError",
+    "Locks",
+    "Reason",
+    "UsageError",
+    "use_test_mode",
+]

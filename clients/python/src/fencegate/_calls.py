@@ -5,25 +5,52 @@ import copy
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from threading import Lock, current_thread
 from weakref import ref
 
-from ._errors import CommitUnknownError, FencedError
-from ._wire import Tokens
+from . import _test_mode
+from ._errors import AlreadyCommittedError, CommitUnknownError, Failure
+from ._wire import Tokens, allows_retry
 
-Failure = FencedError | CommitUnknownError
+
+@dataclass(eq=False)
+class Commit:
+    """A commit that may write. It counts while it is in flight, because another thread of the call can fail then."""
+
+    calls: list["Call"]
+
+    def withdraw(self) -> None:
+        """The store's answer proves that nothing was written."""
+        with _counting:
+            for call in self.calls:
+                call.commits -= 1
 
 
 @dataclass(eq=False)
 class Call:
-    """A `hold` that has taken a lock. Its tokens never change, so a copied context can't get a later one."""
+    """The work under a new lock. Its tokens never change, so a copied context can't get a later one."""
 
     tokens: Tokens
+    outer: "Call | None"
+    """The call whose work has started this one. A second try of that call would run this one again."""
     failure: Failure | None = None
+    commits: int = 0
+    driver_transactions: set[object] = field(default_factory=set)
+    """The connections without a framework on which this call has an open transaction."""
+
+    def count_commit(self) -> Commit:
+        calls = [self]
+        while outer := calls[-1].outer:
+            calls.append(outer)
+        with _counting:
+            for call in calls:
+                call.commits += 1
+        return Commit(calls)
 
     def fail(self, failure: Failure) -> Failure:
         """Keeps the first failure. An unknown commit outranks a refusal, which would invite another try."""
+        failure = self.instead_of(failure) or failure
         if self.failure is None or isinstance(failure, CommitUnknownError):
             self.failure = failure
         return failure
@@ -32,7 +59,16 @@ class Call:
         """Stops the work after a failure, because the caller will be told that the call has failed."""
         if self.failure is not None:
             # Threads must not share one exception's traceback.
-            raise copy.copy(self.failure) from self.failure
+            raise self.instead_of(self.failure) or copy.copy(self.failure) from self.failure
+
+    def instead_of(self, error: BaseException | None) -> AlreadyCommittedError | None:
+        """After a commit, no error may invite another try."""
+        if not (self.commits and isinstance(error, Exception) and allows_retry(error)):
+            return None
+        return AlreadyCommittedError(
+            "a step was refused or didn't get its lock, after an earlier step of this call had committed. "
+            "That commit stays, so don't repeat the whole call"
+        )
 
 
 @dataclass(eq=False)
@@ -44,6 +80,17 @@ class Block:
     runner: ref[object]
     turns: dict[str, Lock]
     """A mutex for each name. Inner blocks share a token, so the gate can't keep them apart if they run at once."""
+    is_shared: bool
+    """Whether `hold` in another task or thread joins this block, also without `carry`."""
+    has_ended: bool = False
+
+
+@dataclass(eq=False)
+class Carried:
+    """One run of a function from `carry`. It has the call's tokens, also after the call's end."""
+
+    call: Call
+    parent: Block | None
     has_ended: bool = False
 
 
@@ -51,7 +98,7 @@ class Store:
     """What a framework does around a call that takes a new lock."""
 
     def check(self) -> None:
-        """Raises if no new lock may be taken now."""
+        """Ends the transactions that began by themselves and have only read. Raises if others are open."""
 
     def enter(self, call: Call) -> None:
         """Forgets what was read before the lock."""
@@ -70,13 +117,27 @@ class Store:
 
 
 stores: list[Store] = []
-current_block: ContextVar[Block | None] = ContextVar("fencegate.block", default=None)
+current_block: ContextVar[Block | Carried | None] = ContextVar("fencegate.block", default=None)
+_counting = Lock()
 
 
 def current_call() -> Call | None:
-    """The call may have ended. A task that outlives it keeps the old tokens, so that the gate can refuse the task."""
+    """The call whose tokens the running code must send."""
+    block = open_block()
+    return block.call if block and not _test_mode.is_on else None
+
+
+def open_block() -> Block | Carried | None:
+    """Skips the blocks that have ended. asyncio also copies a context into unrelated work, such as later requests."""
     block = current_block.get()
-    return block.call if block else None
+    while block and block.has_ended:
+        block = block.parent
+    return block
+
+
+def holding_block() -> Block | None:
+    """The innermost block that has not released its locks."""
+    return next((block for block in enclosing_blocks() if isinstance(block, Block) and not block.has_ended), None)
 
 
 def current_runner() -> object:
@@ -87,7 +148,7 @@ def current_runner() -> object:
         return current_thread()
 
 
-def enclosing_blocks() -> Iterator[Block]:
+def enclosing_blocks() -> Iterator[Block | Carried]:
     block = current_block.get()
     while block:
         yield block
@@ -95,10 +156,14 @@ def enclosing_blocks() -> Iterator[Block]:
 
 
 @contextmanager
-def within(block: Block | None) -> Iterator[None]:
+def within(call: Call | None, parent: Block | None = None) -> Iterator[None]:
+    """Runs code with the tokens of this call, or with none."""
+    block = Carried(call, parent) if call else None
     previous = current_block.get()
     current_block.set(block)
     try:
         yield
     finally:
+        if block:
+            block.has_ended = True
         current_block.set(previous)

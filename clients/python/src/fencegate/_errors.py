@@ -32,7 +32,7 @@ class Reason(StrEnum):
 
 
 class FencedError(Exception):
-    """A transaction or request was refused, and has written nothing. Earlier commits of the call stay."""
+    """A transaction or request was refused. If the reason allows another try, the call has committed nothing."""
 
     def __init__(self, reason: Reason, message: str) -> None:
         super().__init__(reason, message)
@@ -40,6 +40,10 @@ class FencedError(Exception):
 
     def __str__(self) -> str:
         return str(self.args[1])
+
+
+class AlreadyCommittedError(Exception):
+    """The call was stopped after a commit that may have written. Another try could write a second time."""
 
 
 class CommitUnknownError(Exception):
@@ -52,3 +56,10 @@ class LockNotTakenError(Exception):
 
 class UsageError(Exception):
     """The library can't fence this code. The message says what to change."""
+
+
+Failure = FencedError | AlreadyCommittedError | CommitUnknownError
+
+
+def timed_out(name: str) -> LockNotTakenError:
+    return LockNotTakenError(f"another holder still has the lock {name!r}. Try again later, or raise `wait`")

@@ -2,60 +2,71 @@
 
 import functools
 import inspect
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import AbstractContextManager
 from typing import ParamSpec, TypeVar, cast
 
-from . import _wire
-from ._calls import Block, current_block, current_call, stores, within
+from . import _test_mode, _wire
+from ._calls import current_call, holding_block, open_block, stores, within
 from ._errors import UsageError
-from ._hold import Hold
+from ._hold import Hold, Sharing
 from ._locks import Locks
+from ._one_transaction import Database, OneTransaction
 
 P = ParamSpec("P")
 T = TypeVar("T")
+Scope = Callable[[], AbstractContextManager[None]]
 
 
 class Fences:
     """Takes the locks of one lock service. All threads and tasks can share it.
 
     A call waits at most `wait` seconds for its locks. `headers_only` allows calls although no store is attached.
+    With `share=False`, `hold` in a task that a call has started waits for the real lock, unless the task is carried.
     """
 
-    def __init__(self, locks: Locks, *, wait: float = 60, headers_only: bool = False) -> None:
+    def __init__(self, locks: Locks, *, wait: float = 60, headers_only: bool = False, share: bool = True) -> None:
         if not callable(locks):
             raise TypeError("Fences needs locks, as in Fences(RedisLocks(client, timeout=30))")
         self._locks = locks
         self._wait = _checked_wait(wait)
         self._headers_only = headers_only
+        self._sharing = Sharing.WITH_CONTEXT if share else Sharing.WITH_CARRY
+
+    def transaction(self, name: str, /, *more: str, using: object = "default", wait: float | None = None) -> OneTransaction:
+        """For `with` or `async with`: takes the locks, runs the block as one transaction, and commits it.
+
+        `using` is the name of a database in Django, a session or connection of SQLAlchemy, or a connection of psycopg.
+        """
+        return OneTransaction(self._hold((name, *more), wait, Sharing.NEVER), _database_of(using))
 
     def hold(self, name: str, /, *more: str, wait: float | None = None) -> Hold:
         """For `with` or `async with`: takes the locks, and sends their tokens with all work in the block."""
-        names = (name, *more)
-        for each in names:
-            _wire.check_name(each)
-        if not stores and not self._headers_only:
+        hold = self._hold((name, *more), wait, self._sharing)
+        if not (stores or self._headers_only or _test_mode.is_on):
             raise UsageError(
                 'no store would get the token. Add "fencegate.django" to INSTALLED_APPS, or call '
                 "fencegate.sqlalchemy.attach(engine) or fencegate.redis.attach(client). "
                 "If you only use headers(), write Fences(locks, headers_only=True)"
             )
-        # The order of code points is that of the UTF-8 bytes.
-        return Hold(self._locks, sorted(set(names)), self._wait if wait is None else _checked_wait(wait))
+        return hold
 
     def carry(self, function: Callable[P, T]) -> Callable[P, T]:
         """Binds a function to the present call's tokens, whenever and on whichever thread it runs."""
         if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             raise TypeError("a generator runs with the tokens of its reader. Carry the function that reads it")
-        block = current_block.get()
+        block = open_block()
+        scope = functools.partial(within, block.call if block else None, holding_block())
         if inspect.iscoroutinefunction(function):
-            return cast(Callable[P, T], _carry_async(block, function))
+            return cast(Callable[P, T], _carry_async(scope, function))
 
         @functools.wraps(function)
         def carried(*args: P.args, **kwargs: P.kwargs) -> T:
-            with within(block):
+            with scope():
                 result = function(*args, **kwargs)
-            return cast(T, _await_within(block, result)) if inspect.iscoroutine(result) else result
+            return cast(T, _await_within(scope, result)) if inspect.iscoroutine(result) else result
 
         return carried
 
@@ -68,22 +79,49 @@ class Fences:
         return _wire.http_fields(call.tokens)
 
     def check(self, headers: Mapping[str, str]) -> None:
-        """Inside a call, raises `FencedError` or `CommitUnknownError` if these fields belong to an error of the gate."""
+        """Inside a call, raises the library's exception if these fields belong to an error of the gate."""
         call = current_call()
         if call and (refusal := _wire.http_refusal(headers)):
             raise call.fail(_wire.at_commit(refusal))
 
+    def _hold(self, names: tuple[str, ...], wait: float | None, sharing: Sharing) -> Hold:
+        for name in names:
+            _wire.check_name(name)
+        # The order of code points is that of the UTF-8 bytes.
+        return Hold(self._locks, sorted(set(names)), self._wait if wait is None else _checked_wait(wait), sharing)
 
-def _carry_async(block: Block | None, function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
+
+def _database_of(using: object) -> Database:
+    """Imports only the framework that the application uses."""
+    packages = {each.__module__.partition(".")[0] for each in type(using).__mro__}
+    if isinstance(using, str) and "fencegate.django.apps" in sys.modules:
+        from .django._database import DjangoDatabase
+
+        return DjangoDatabase(using)
+    if "sqlalchemy" in packages:
+        from .sqlalchemy._database import SQLAlchemyDatabase
+
+        return SQLAlchemyDatabase(using)
+    if "psycopg" in packages:
+        from ._psycopg import PsycopgDatabase
+
+        return PsycopgDatabase(using)
+    raise UsageError(
+        'transaction(…) needs a database. In Django, add "fencegate.django" to INSTALLED_APPS. '
+        "Otherwise, pass a session or connection of SQLAlchemy, or a connection of psycopg 3, as `using`"
+    )
+
+
+def _carry_async(scope: Scope, function: Callable[P, Awaitable[T]]) -> Callable[P, Awaitable[T]]:
     @functools.wraps(function)
     async def carried(*args: P.args, **kwargs: P.kwargs) -> T:
-        return await _await_within(block, function(*args, **kwargs))
+        return await _await_within(scope, function(*args, **kwargs))
 
     return carried
 
 
-async def _await_within(block: Block | None, work: Awaitable[T]) -> T:
-    with within(block):
+async def _await_within(scope: Scope, work: Awaitable[T]) -> T:
+    with scope():
         return await work
 
 

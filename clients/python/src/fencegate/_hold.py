@@ -1,32 +1,48 @@
-"""The steps of one `with fences.hold(…)`, for threads and for asyncio."""
+"""The steps of taking and releasing the locks of one `with` block, for threads and for asyncio."""
 
 import asyncio
 import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack, ExitStack, contextmanager
+from enum import Enum, auto
 from threading import Lock
 from weakref import ref
 
+from . import _test_mode
 from ._calls import (
     Block,
     Call,
+    Carried,
     Store,
     current_block,
+    current_call,
     current_runner,
     enclosing_blocks,
+    holding_block,
+    open_block,
     stores,
 )
-from ._errors import CommitUnknownError, UsageError
-from ._locks import Locks, log, take, take_async, timed_out
+from ._errors import CommitUnknownError, UsageError, timed_out
+from ._locks import Locks, log, take, take_async
+
+
+class Sharing(Enum):
+    """When a block joins the call of another task or thread. Otherwise it waits for the real lock."""
+
+    NEVER = auto()
+    WITH_CARRY = auto()
+    WITH_CONTEXT = auto()
 
 
 class Hold:
     """A context manager for one use."""
 
-    def __init__(self, locks: Locks, names: list[str], wait: float) -> None:
-        self._locks = locks
+    def __init__(self, locks: Locks, names: list[str], wait: float, sharing: Sharing) -> None:
+        self._locks = _test_mode.local_locks if _test_mode.is_on else locks
+        self._attached = [] if _test_mode.is_on else stores
         self._names = names
         self._wait = wait
+        self._sharing = sharing
         self._is_used = False
         self._turns: list[Lock] = []
 
@@ -76,7 +92,7 @@ class Hold:
 
     def _start(self) -> None:
         if self._is_used:
-            raise UsageError("the result of hold(…) serves one `with` block. Call hold(…) again")
+            raise UsageError("the result of hold(…) or transaction(…) serves one `with` block. Call it again")
         self._is_used = True
         self._deadline = time.monotonic() + self._wait
 
@@ -84,15 +100,17 @@ class Hold:
         return max(0, self._deadline - time.monotonic())
 
     def _stores(self) -> list[Store]:
-        return stores if self._new_names else []
+        return self._attached if self._new_names else []
 
     def _try_turns(self) -> bool:
         """Takes the turns of all names that an outer block holds, or none. That block can end between two tries."""
-        self._parent = next((block for block in enclosing_blocks() if not block.has_ended), None)
+        self._parent = self._block_to_join()
         turns = self._parent.turns if self._parent else {}
         if self._parent:
             self._parent.call.check()
         self._new_names = [name for name in self._names if name not in turns]
+        if self._new_names and self._parent and self._parent.call.driver_transactions:
+            raise UsageError("a new lock can't be taken inside a transaction. Give all names to the outer call")
         for name in self._names:
             if name not in turns:
                 continue
@@ -104,6 +122,15 @@ class Hold:
             self._turns.append(turns[name])
         return True
 
+    def _block_to_join(self) -> Block | None:
+        block = holding_block()
+        if block is None or block.runner() is current_runner():
+            return block
+        if self._sharing is Sharing.NEVER:
+            return None
+        shares_context = block.is_shared and self._sharing is Sharing.WITH_CONTEXT
+        return block if shares_context or isinstance(open_block(), Carried) else None
+
     def _give_turns(self) -> None:
         while self._turns:
             self._turns.pop().release()
@@ -112,7 +139,7 @@ class Hold:
     def _open_block(self, tokens: dict[str, int]) -> Iterator[None]:
         block = self._new_block(tokens)
         self._call = block.call
-        for store in stores:
+        for store in self._attached:
             if tokens:
                 store.enter(block.call)
             elif block.parent and block.parent.runner != block.runner:
@@ -131,10 +158,11 @@ class Hold:
         turns = {name: Lock() for name in self._names}
         runner = ref(current_runner())
         parent = self._parent
+        is_shared = self._sharing is Sharing.WITH_CONTEXT
         if parent is None:
-            return Block(Call(tokens), None, runner, turns)
-        call = Call({**parent.call.tokens, **tokens}) if tokens else parent.call
-        return Block(call, parent, runner, parent.turns | turns)
+            return Block(Call(tokens, current_call()), None, runner, turns, is_shared)
+        call = Call({**parent.call.tokens, **tokens}, parent.call) if tokens else parent.call
+        return Block(call, parent, runner, parent.turns | turns, is_shared and parent.is_shared)
 
 
 class _Outcome:
@@ -170,6 +198,8 @@ class _Outcome:
         # The unknown commit of an inner call must not become a refusal.
         elif error is not failure and not isinstance(error, CommitUnknownError):
             self._call.check()
+        if committed := self._call.instead_of(error):
+            raise committed from error
 
 
 _TURN_PAUSE_SECONDS = 0.005

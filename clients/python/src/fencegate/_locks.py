@@ -14,7 +14,7 @@ from contextlib import (
 from typing import Any, Protocol, TypeVar
 
 from ._calls import within
-from ._errors import LockNotTakenError, UsageError
+from ._errors import UsageError
 
 T = TypeVar("T")
 log = logging.getLogger("fencegate")
@@ -78,10 +78,6 @@ async def finish(step: Awaitable[T]) -> T:
     except asyncio.CancelledError:
         await asyncio.wait([task], timeout=_GRACE_SECONDS)
         raise
-
-
-def timed_out(name: str) -> LockNotTakenError:
-    return LockNotTakenError(f"another holder still has the lock {name!r}. Try again later, or raise `wait`")
 
 
 class _LockThread(AbstractAsyncContextManager[int]):

@@ -1,13 +1,19 @@
 """Sends the tokens first in each transaction of a DB-API connection. Django and SQLAlchemy share this."""
 
-import re
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any
 
-from . import _wire
-from ._calls import Call, Failure, current_call
-from ._errors import CommitUnknownError, FencedError, Reason, UsageError
+from . import _statements, _wire
+from ._calls import Call, current_call
+from ._errors import CommitUnknownError, Failure, Reason, UsageError
+from ._statements import Effect
+
+# It gives a row if the transaction has written or locked something.
+POSTGRES_OWN_LOCKS = (
+    "SELECT 1 FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() "
+    "AND locktype <> 'virtualxid' AND mode NOT IN ('AccessShareLock', 'SIReadLock') LIMIT 1"
+)
 
 
 class Transaction:
@@ -18,7 +24,8 @@ class Transaction:
 
     def __init__(self, call: Call | None, fence: str, cure: str) -> None:
         self.call = call
-        self.has_written = False
+        self.effect = Effect.READS
+        self.began_by_itself = False
         self.is_broken = False
         """The connection's state is unknown, so the framework must close it."""
         self._fence = fence
@@ -26,16 +33,39 @@ class Transaction:
         self._is_mysql = fence == _wire.MYSQL_FENCE
         self._is_fenced = False
 
+    def keep_cursor(self) -> None:
+        """The application streams rows, which would end with the transaction."""
+        self.effect = max(self.effect, Effect.KEEPS_STATE)
+
+    def can_end_early(self, connection: Any) -> bool:
+        """Whether the application loses nothing if the transaction ends now."""
+        if not self.began_by_itself or self.effect is not Effect.READS:
+            return False
+        if self._is_mysql or (self.call and not self._is_fenced):
+            return True
+        # PostgreSQL also knows what a view or the driver's own cursor has done.
+        with refusals(self.call), closing(connection.cursor()) as cursor:
+            cursor.execute(POSTGRES_OWN_LOCKS)
+            return not cursor.fetchall()
+
     @contextmanager
     def statement(self, connection: Any, sql: str) -> Iterator[None]:
         """Surrounds a statement of the application."""
-        if current_call() not in (None, self.call):
-            raise UsageError(f"this transaction began before the lock was taken. {self._cure}")
+        if (call := current_call()) and call is not self.call:
+            self._begin_again(call, connection)
+        if self.effect is not Effect.WRITES:
+            self.effect = max(self.effect, _statements.effect_of(sql, self._is_mysql))
+        commit = None
         try:
             if self.call:
                 self._prepare(self.call, connection, sql)
+                if self._is_mysql and _statements.IMPLICIT_COMMIT.match(sql):
+                    self._is_fenced = False
+                    commit = self.call.count_commit()
             yield
         except Exception as error:
+            if commit and _wire.allows_retry(error):
+                commit.withdraw()
             if _wire.is_mysql_rollback(error):
                 self._is_fenced = False
             if failure := failure_of(error, self.call):
@@ -50,7 +80,7 @@ class Transaction:
                 _execute(connection, "BEGIN")
             with self.statement(connection, sql):
                 yield
-                if self._is_mysql and _CALL.match(sql) and cursor.description:
+                if self._is_mysql and _statements.CALL.match(sql) and cursor.description:
                     _refuse_procedure(cursor)
         except Exception:
             self._roll_back(lambda: _execute(connection, "ROLLBACK"))
@@ -68,39 +98,33 @@ class Transaction:
             self._roll_back(rollback)
             self.call.check()
         try:
-            commit()
-        except BaseException as error:
-            failure = _commit_failure(error)
-            if failure is None:
-                raise
-            self.call.fail(failure)
-            if isinstance(failure, CommitUnknownError):
+            with committing(self.call, self.effect >= Effect.MAY_WRITE):
+                commit()
+        except BaseException:
+            if isinstance(self.call.failure, CommitUnknownError):
                 self.is_broken = True
-            else:
+            elif self.call.failure:
                 self._roll_back(rollback)
-            if isinstance(error, Exception):
-                raise failure from error
             raise
+
+    def _begin_again(self, call: Call, connection: Any) -> None:
+        """The call couldn't end this transaction at its start, because another task or thread had used it last."""
+        if self.call or not self.can_end_early(connection):
+            raise UsageError(f"this transaction began before the lock was taken. {self._cure}")
+        connection.commit()
+        self.call = call
 
     def _prepare(self, call: Call, connection: Any, sql: str) -> None:
         call.check()
-        if _CONTROL.match(sql):
-            raise UsageError("inside hold(…), begin and end transactions with the framework's methods, not with SQL")
+        if _statements.CONTROL.match(sql):
+            raise UsageError("under a lock, begin and end transactions with the framework's methods, not with SQL")
         # The server takes this only before the transaction's first query.
-        if _SET_TRANSACTION.match(sql):
+        if _statements.SET_TRANSACTION.match(sql):
             return
         if not self._is_fenced:
-            self._send_tokens(call, connection)
-        self._is_fenced = not (self._is_mysql and _IMPLICIT_COMMIT.match(sql))
-        self.has_written = self.has_written or not _SELECT.match(sql)
-
-    def _send_tokens(self, call: Call, connection: Any) -> None:
-        try:
-            _execute(connection, self._fence, (_wire.sql_value(call.tokens),))
-        except Exception as error:
-            if _wire.is_fence_unknown(error):
-                raise call.fail(_wire.no_gate()) from error
-            raise
+            with requiring_gate(call):
+                _execute(connection, self._fence, (_wire.sql_value(call.tokens),))
+            self._is_fenced = True
 
     def _roll_back(self, rollback: Callable[[], object]) -> None:
         self.is_broken = True
@@ -111,7 +135,7 @@ class Transaction:
 
 def failure_of(error: BaseException, call: Call | None) -> Failure | None:
     """Records a refusal. Outside a call only a forgotten lock counts, so unlocked code keeps its usual errors."""
-    if isinstance(error, (FencedError, CommitUnknownError)):
+    if isinstance(error, Failure):
         return None
     refusal = _wire.sql_refusal(error)
     if refusal is None:
@@ -131,9 +155,44 @@ def refusals(call: Call | None) -> Iterator[None]:
         raise
 
 
+@contextmanager
+def requiring_gate(call: Call) -> Iterator[None]:
+    """Surrounds the statement for the tokens."""
+    try:
+        yield
+    except Exception as error:
+        if _wire.is_fence_unknown(error):
+            raise call.fail(_wire.no_gate()) from error
+        raise
+
+
+@contextmanager
+def committing(call: Call, may_write: bool) -> Iterator[None]:
+    commit = call.count_commit() if may_write else None
+    try:
+        yield
+    except BaseException as error:
+        failure = _commit_failure(error)
+        if commit and not isinstance(failure, CommitUnknownError):
+            commit.withdraw()
+        if failure:
+            failure = call.fail(failure)
+            if isinstance(error, Exception):
+                raise failure from error
+        raise
+
+
+def turn_guard_off(connection: Any, server: str) -> None:
+    """For a new connection in test mode."""
+    if server in ("postgresql", "mysql", "mariadb"):
+        _execute(connection, _wire.POSTGRES_GUARD_OFF_FOR_SESSION if server == "postgresql" else _wire.MYSQL_GUARD_OFF)
+        connection.commit()
+
+
 def left_open() -> UsageError:
     return UsageError(
-        "hold(…) has ended with an open transaction or unsaved changes, which are rolled back. Commit inside the block"
+        "the block has ended with changes that it hasn't committed. These are dropped, and its earlier commits stay. "
+        "Commit inside the block"
     )
 
 
@@ -147,23 +206,9 @@ def _refuse_procedure(cursor: Any) -> None:
     """MySQL takes no COMMIT before all results are read, and then the application could no longer read them."""
     while cursor.nextset():
         pass
-    raise UsageError("inside hold(…), a procedure that returns rows needs a transaction. Call it inside one")
+    raise UsageError("under a lock, a procedure that returns rows needs a transaction. Call it inside one")
 
 
 def _execute(connection: Any, *statement: object) -> None:
     with closing(connection.cursor()) as cursor:
         cursor.execute(*statement)
-
-
-def _starts_with(words: str) -> re.Pattern[str]:
-    return re.compile(rf"(?:\s|/\*.*?\*/|--[^\n]*)*+(?:{words})(?!\w)", re.IGNORECASE | re.DOTALL)
-
-
-_CALL = _starts_with("CALL")
-_SELECT = _starts_with(r"\(*SELECT")
-_SET_TRANSACTION = _starts_with(r"SET\s+TRANSACTION\s[^;]*+[;\s]*\Z")
-_CONTROL = _starts_with(r"BEGIN(?!\s+NOT\s)|START\s+TRANSACTION|COMMIT|END|ABORT|ROLLBACK(?!\s+(\w+\s+)?TO\s)")
-_IMPLICIT_COMMIT = _starts_with(
-    r"(CREATE|DROP)(?!\s+(OR\s+REPLACE\s+)?TEMPORARY\s)|ALTER|RENAME|TRUNCATE|GRANT|REVOKE|FLUSH|OPTIMIZE|REPAIR"
-    r"|(ANALYZE|CHECK|LOCK)\s+TABLES?"
-)

@@ -4,13 +4,21 @@ import re
 from collections.abc import Mapping
 from urllib.parse import quote
 
-from ._errors import CommitUnknownError, FencedError, Reason, UsageError
+from ._errors import (
+    AlreadyCommittedError,
+    CommitUnknownError,
+    FencedError,
+    LockNotTakenError,
+    Reason,
+    UsageError,
+)
 
 Tokens = Mapping[str, int]
 
 POSTGRES_FENCE = "SELECT fencegate.set_config('fencegate.fences', %s, true)"
 MYSQL_FENCE = "SET fencegate = ON, @fencing_fences = %s"
 POSTGRES_GUARD_OFF = "SET LOCAL fencing.guard = 'off'"
+POSTGRES_GUARD_OFF_FOR_SESSION = "SET fencing.guard = 'off'"
 MYSQL_GUARD_OFF = "SET @fencing_guard = 'off'"
 MYSQL_GUARD_ON = "SET @fencing_guard = NULL"
 
@@ -77,6 +85,16 @@ def at_commit(refusal: FencedError) -> FencedError | CommitUnknownError:
     return refusal
 
 
+def allows_retry(error: BaseException) -> bool:
+    """Whether the manual says to try again after this error. A refused login is still the driver's error."""
+    if isinstance(error, (AlreadyCommittedError, CommitUnknownError)):
+        return False
+    if isinstance(error, BaseExceptionGroup):
+        return any(map(allows_retry, error.exceptions))
+    refusal = error if isinstance(error, FencedError) else sql_refusal(error.__cause__ or error)
+    return isinstance(error, LockNotTakenError) or (refusal is not None and refusal.reason in _RETRY_REASONS)
+
+
 def is_fence_unknown(error: BaseException) -> bool:
     """Whether the server says that it has no such schema, function or variable."""
     return _sql_code(error) in ("3F000", "42883", 1193)
@@ -130,6 +148,14 @@ def _list(tokens: Tokens) -> str:
     return ",".join(f"{quote(name)}={token}" for name, token in tokens.items())
 
 
+_RETRY_REASONS = {
+    Reason.STALE_TOKEN,
+    Reason.DRAINING,
+    Reason.STORE_UNAVAILABLE,
+    Reason.NOT_OWNER,
+    Reason.OVERLOADED,
+    Reason.UPSTREAM_UNREACHABLE,
+}
 _BYTES_MAX = 1024
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")
 _SQL_ESCAPES = str.maketrans({"%": "%25", ",": "%2C", "=": "%3D"})

@@ -6,8 +6,8 @@ from contextlib import contextmanager
 from kazoo.client import KazooClient  # type: ignore[import-untyped]
 from kazoo.exceptions import LockTimeout  # type: ignore[import-untyped]
 
-from ._errors import LockNotTakenError
-from ._locks import releasing, timed_out
+from ._errors import LockNotTakenError, timed_out
+from ._locks import releasing
 
 __all__ = ["KazooLocks"]
 

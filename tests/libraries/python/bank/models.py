@@ -1,4 +1,5 @@
 from django.db import models
+from model_utils import FieldTracker
 
 
 class Order(models.Model):
@@ -7,3 +8,13 @@ class Order(models.Model):
 
     class Meta:
         db_table = "orders"
+
+
+class TrackedOrder(models.Model):
+    id = models.IntegerField(primary_key=True)
+    paid = models.IntegerField()
+    tracker = FieldTracker()
+
+    class Meta:
+        db_table = "orders"
+        managed = False

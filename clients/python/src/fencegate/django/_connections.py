@@ -1,6 +1,6 @@
 """Follows the transactions of Django's connections.
 
-`execute_wrapper` sees no commit, `callproc` or `copy`, and only one thread. So this wraps the backends' base class.
+`execute_wrapper` sees no commit, `callproc` or `copy`, and only one thread. So this wraps the backends' public methods.
 """
 
 import functools
@@ -8,45 +8,44 @@ from typing import Any
 from weakref import WeakSet
 
 from asgiref.sync import sync_to_async
-from django.conf import settings
-from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.base.operations import BaseDatabaseOperations
 
-from .. import _wire
+from .. import _test_mode, _wire
 from .._calls import Call, Store, stores, within
 from .._errors import UsageError
 from .._patch import Method, wrap
-from .._sql import left_open
-from ._cursors import CURE, close_if_broken, fenced_class, transactions
-from ._instances import watch_instances
+from .._sql import left_open, turn_guard_off
+from .._statements import Effect
+from ._cursors import CURE, close_if_broken, fence_cursors, transactions
+from ._settings import read_settings, unfenced
 
 
 @functools.cache
 def install() -> None:
-    unfenced = getattr(settings, "FENCEGATE_UNFENCED", [])
-    if isinstance(unfenced, str) or not set(unfenced) <= set(connections):
-        raise ImproperlyConfigured(f"FENCEGATE_UNFENCED must be a list of keys of DATABASES, not {unfenced!r}")
-    _unfenced.update(unfenced)
+    read_settings()
     wrap(BaseDatabaseWrapper, "connect", _connect)
     wrap(BaseDatabaseWrapper, "set_autocommit", _set_autocommit)
-    wrap(BaseDatabaseWrapper, "_prepare_cursor", _prepare_cursor)
-    wrap(BaseDatabaseWrapper, "_commit", _commit)
-    wrap(BaseDatabaseWrapper, "_rollback", _rollback)
+    wrap(BaseDatabaseWrapper, "commit", _commit)
+    wrap(BaseDatabaseWrapper, "rollback", _rollback)
     wrap(BaseDatabaseOperations, "execute_sql_flush", _flush)
-    watch_instances(_unfenced)
+    # An earlier application may have connected already.
+    for db in connections.all(initialized_only=True):
+        fence_cursors(db)
     stores.append(_Django())
 
 
 class _Django(Store):
     def check(self) -> None:
-        if databases := _in_transaction():
-            raise UsageError(f"a new lock can't be taken inside a transaction of {databases[0].alias!r}. {CURE}")
+        for db in _in_transaction():
+            if db.in_atomic_block or not transactions[db].can_end_early(db.connection):
+                raise UsageError(f"a new lock can't be taken inside a transaction of {db.alias!r}. {CURE}")
+            db.commit()
 
     def leave(self, call: Call, has_failed: bool) -> None:
         databases = _in_transaction()
-        has_changes = any(db.in_atomic_block or transactions[db].has_written for db in databases)
+        has_changes = any(db.in_atomic_block or transactions[db].effect is Effect.WRITES for db in databases)
         for db in databases:
             if db.in_atomic_block:
                 db.set_rollback(True)
@@ -70,16 +69,19 @@ class _Django(Store):
 def _in_transaction() -> list[BaseDatabaseWrapper]:
     if not _without_autocommit:
         return []
-    databases = [db for db in connections.all(initialized_only=True) if db.alias not in _unfenced]
+    databases = [db for db in connections.all(initialized_only=True) if db.alias not in unfenced]
     return [db for db in databases if db.in_atomic_block or (db.connection is not None and db in transactions)]
 
 
 def _connect(connect: Method, db: BaseDatabaseWrapper) -> None:
     """The opening queries belong to no call, and begin no transaction of the application."""
     transactions.pop(db, None)
+    fence_cursors(db)
     with within(None):
         connect(db)
     transactions.pop(db, None)
+    if _test_mode.is_on:
+        turn_guard_off(db.connection, db.vendor)
 
 
 def _set_autocommit(change: Method, db: BaseDatabaseWrapper, autocommit: bool, *args: Any, **kwargs: Any) -> None:
@@ -95,15 +97,9 @@ def _set_autocommit(change: Method, db: BaseDatabaseWrapper, autocommit: bool, *
             _without_autocommit.add(db)
 
 
-def _prepare_cursor(prepare: Method, db: BaseDatabaseWrapper, driver_cursor: object) -> Any:
-    cursor = prepare(db, driver_cursor)
-    if db.alias not in _unfenced:
-        cursor.__class__ = fenced_class(cursor.__class__)
-    return cursor
-
-
 def _commit(commit: Method, db: BaseDatabaseWrapper) -> None:
-    transaction = transactions.pop(db, None)
+    # Inside `atomic`, Django refuses a commit or a rollback, and the transaction goes on.
+    transaction = None if db.in_atomic_block else transactions.pop(db, None)
     if transaction is None:
         commit(db)
         return
@@ -114,7 +110,8 @@ def _commit(commit: Method, db: BaseDatabaseWrapper) -> None:
 
 
 def _rollback(rollback: Method, db: BaseDatabaseWrapper) -> None:
-    transactions.pop(db, None)
+    if not db.in_atomic_block:
+        transactions.pop(db, None)
     rollback(db)
 
 
@@ -122,11 +119,10 @@ def _flush(flush: Method, operations: BaseDatabaseOperations, statements: list[s
     """`TransactionTestCase` and `manage.py flush` empty all tables, which no lock could allow."""
     if operations.connection.vendor == "postgresql":
         statements = [_wire.POSTGRES_GUARD_OFF, *statements]
-    elif operations.connection.vendor == "mysql":
+    elif operations.connection.vendor == "mysql" and not _test_mode.is_on:
         statements = [_wire.MYSQL_GUARD_OFF, *statements, _wire.MYSQL_GUARD_ON]
     flush(operations, statements)
 
 
-_unfenced: set[str] = set()
 # The connections of all threads. While this is empty, no transaction is open.
 _without_autocommit: WeakSet[BaseDatabaseWrapper] = WeakSet()

@@ -11,20 +11,20 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 
 from .. import _wire
 from .._calls import current_call
-from .._errors import FencedError, UsageError
-from .._patch import Method
+from .._errors import AlreadyCommittedError, FencedError, UsageError
+from .._patch import Method, wrap
 from .._sql import Transaction, refusals
+from .._statements import Effect, effect_of
+from ._settings import unfenced
 
-CURE = "Put hold(…) outside atomic(). With ATOMIC_REQUESTS, mark the view with @transaction.non_atomic_requests"
+CURE = "Take all locks in one call, outside atomic(). With ATOMIC_REQUESTS, mark the view with @transaction.non_atomic_requests"
 # A transaction is entered here at its first statement.
 transactions: WeakKeyDictionary[BaseDatabaseWrapper, Transaction] = WeakKeyDictionary()
 
 
-@functools.cache
-def fenced_class(base: type) -> type:
-    """A subclass of the backend's own wrapper, so that `cursor.cursor` stays the driver's cursor."""
-    methods = {name: _wrapped(base, name, wrapper) for name, wrapper in _WRAPPERS.items()}
-    return type(base.__name__, (base,), methods)
+def fence_cursors(db: BaseDatabaseWrapper) -> None:
+    backend: type = type(db)
+    _wrap_backend(backend)
 
 
 def close_if_broken(db: BaseDatabaseWrapper, transaction: Transaction) -> None:
@@ -33,22 +33,59 @@ def close_if_broken(db: BaseDatabaseWrapper, transaction: Transaction) -> None:
             db.close()
 
 
-def _wrapped(base: type, name: str, wrapper: Method) -> property:
-    """A property, so that `hasattr` still tells which methods the driver has."""
-    inherited = getattr(base, name, None)
+@functools.cache
+def _wrap_backend(backend: type) -> None:
+    wrap(backend, "make_cursor", _make_cursor)
+    wrap(backend, "make_debug_cursor", _make_cursor)
 
-    def bind(cursor: Any) -> Method:
-        original = inherited.__get__(cursor) if inherited else cursor.__getattr__(name)
-        return functools.partial(wrapper, original, cursor)
 
-    return property(bind)
+def _make_cursor(make: Method, db: BaseDatabaseWrapper, cursor: object) -> Any:
+    wrapper = make(db, cursor)
+    wrapper.__class__ = _fenced_class(wrapper.__class__)
+    return wrapper
+
+
+@functools.cache
+def _fenced_class(base: type) -> type:
+    """A subclass of the backend's own wrapper, so that `cursor.cursor` stays the driver's cursor."""
+    # A backend can inherit from one that is fenced.
+    if isinstance(vars(base).get("execute"), _FencedMethod):
+        return base
+    return type(base.__name__, (base,), {name: _FencedMethod(base, name) for name in _WRAPPERS})
+
+
+class _FencedMethod:
+    """A descriptor, so that `hasattr` still tells which methods the driver has, and a mock can replace them."""
+
+    def __init__(self, base: type, name: str) -> None:
+        self._base = base
+        self._name = name
+
+    def __get__(self, cursor: Any, owner: type | None = None) -> Method:
+        if cursor is None:
+            return lambda cursor, *args, **kwargs: self.__get__(cursor)(*args, **kwargs)
+        if hasattr(self._base, self._name):
+            original = getattr(super(self._owner, cursor), self._name)
+        else:
+            original = cursor.__getattr__(self._name)
+        return functools.partial(_WRAPPERS[self._name], original, cursor)
+
+    def __set_name__(self, owner: Any, name: str) -> None:
+        self._owner = owner
 
 
 def _statement(cursor: Any, sql: object) -> AbstractContextManager[None]:
     db = cursor.db
-    if current_call() is None and (db.autocommit or db.vendor not in _FENCES):
+    call = current_call()
+    text = sql if isinstance(sql, str) else ""
+    if db.alias in unfenced:
+        # Another try of the call would repeat this write too.
+        if call and effect_of(text, db.vendor == "mysql") >= Effect.MAY_WRITE:
+            call.count_commit()
+        return nullcontext()
+    if call is None and (db.autocommit or db.vendor not in _FENCES):
         return refusals(None)
-    return _in_transaction(db, cursor.cursor, sql if isinstance(sql, str) else "")
+    return _in_transaction(db, cursor.cursor, text)
 
 
 @contextmanager
@@ -62,10 +99,12 @@ def _in_transaction(db: BaseDatabaseWrapper, driver_cursor: object, sql: str) ->
         statement = transaction.single_statement(db.connection, driver_cursor, sql)
     else:
         statement = transaction.statement(db.connection, sql)
+    if getattr(driver_cursor, "name", None):
+        transaction.keep_cursor()
     try:
         with db.wrap_database_errors, statement:
             yield
-    except FencedError:
+    except (AlreadyCommittedError, FencedError):
         # Django then tests the connection before the next request. Some refusals close it.
         db.errors_occurred = True
         raise
@@ -77,13 +116,18 @@ def _in_transaction(db: BaseDatabaseWrapper, driver_cursor: object, sql: str) ->
 
 def _begin(db: BaseDatabaseWrapper) -> Transaction:
     if db.vendor not in _FENCES:
-        raise UsageError(f"no gate can fence {db.vendor}. To use it inside hold(…), add {db.alias!r} to FENCEGATE_UNFENCED")
-    return Transaction(current_call(), _FENCES[db.vendor], CURE)
+        raise UsageError(
+            f"no gate can fence {db.vendor}. In tests, set FENCEGATE_TEST_MODE = True. "
+            f"To use it under a lock without protection, add {db.alias!r} to FENCEGATE_UNFENCED"
+        )
+    transaction = Transaction(current_call(), _FENCES[db.vendor], CURE)
+    transaction.began_by_itself = not (db.autocommit or db.in_atomic_block)
+    return transaction
 
 
-def _execute(execute: Method, cursor: Any, sql: object, *args: Any) -> Any:
+def _execute(execute: Method, cursor: Any, sql: object, *args: Any, **kwargs: Any) -> Any:
     with _statement(cursor, sql):
-        return execute(sql, *args)
+        return execute(sql, *args, **kwargs)
 
 
 def _callproc(callproc: Method, cursor: Any, *args: Any, **kwargs: Any) -> Any:
@@ -131,8 +175,8 @@ def _is_server_side(cursor: Any) -> bool:
 
 _FENCES = {"postgresql": _wire.POSTGRES_FENCE, "mysql": _wire.MYSQL_FENCE}
 _WRAPPERS: dict[str, Method] = {
-    "_execute": _execute,
-    "_executemany": _execute,
+    "execute": _execute,
+    "executemany": _execute,
     "callproc": _callproc,
     "copy": _copy,
     "copy_expert": _copy_file,

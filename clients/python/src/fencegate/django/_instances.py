@@ -1,38 +1,35 @@
 """Refuses to save, inside a call, what an instance has loaded before the lock. The gate would accept that write."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import AsyncGenerator, Collection, Generator, Iterable, Iterator
+from contextlib import aclosing, closing, contextmanager, nullcontext
+from contextvars import ContextVar
 from typing import Any
 
-from django.db import router
 from django.db.models import Model, QuerySet
 from django.db.models.base import ModelState
-from django.db.models.signals import pre_save
+from django.db.models.query import RawQuerySet
 
-from .._calls import current_call
+from .._calls import Call, current_call
 from .._errors import UsageError
 from .._patch import Method, wrap
 from .._wire import Tokens
+from ._settings import unfenced
 
 
-def watch_instances(unfenced: Collection[str]) -> None:
-    """Leaves out the databases in `unfenced`."""
-
-    def before_save(instance: Model, using: str, update_fields: Collection[str] | None, **_: object) -> None:
-        if using not in unfenced:
-            _require_fresh(instance, update_fields)
-
-    def bulk_update(update: Method, rows: Any, objs: Iterable[Model], fields: Collection[str], *args: Any, **kwargs: Any) -> Any:
-        if current_call() and fields and (rows._db or router.db_for_write(rows.model, **rows._hints)) not in unfenced:
-            objs = tuple(objs)
-            fields = tuple(fields)
-            for instance in objs:
-                _require_fresh(instance, fields)
-        return update(rows, objs, fields, *args, **kwargs)
-
-    setattr(ModelState, "__init__", _note_loaded)  # noqa: B010 (mypy refuses an assignment)
+def watch_instances() -> None:
+    """Uses no signals, because applications send them by hand, and tests mute them."""
+    wrap(Model, "__init__", _create)
     wrap(Model, "refresh_from_db", _refresh)
-    wrap(QuerySet, "bulk_update", bulk_update)
-    pre_save.connect(before_save, weak=False)
+    wrap(Model, "save_base", _save)
+    wrap(QuerySet, "bulk_update", _bulk_update)
+    wrap(QuerySet, "iterator", _iterator)
+    wrap(RawQuerySet, "iterator", _iterator)
+    wrap(QuerySet, "aiterator", _iterator_async)
+
+
+def _create(create: Method, instance: Model, /, *args: Any, **kwargs: Any) -> None:
+    create(instance, *args, **kwargs)
+    _note_loaded(instance._state)
 
 
 def _refresh(
@@ -43,11 +40,63 @@ def _refresh(
     _note_loaded(instance._state, names)
 
 
+def _save(save: Method, instance: Model, /, *args: Any, **kwargs: Any) -> Any:
+    if (call := current_call()) and kwargs.get("using") not in unfenced:
+        _require_fresh(call, instance, kwargs.get("update_fields"))
+    return save(instance, *args, **kwargs)
+
+
+def _bulk_update(update: Method, rows: Any, objs: Iterable[Model], fields: Collection[str], *args: Any, **kwargs: Any) -> Any:
+    # `db` names the database for writes only if the queryset locks or writes.
+    if (call := current_call()) and fields and rows.select_for_update().db not in unfenced:
+        objs = tuple(objs)
+        fields = tuple(fields)
+        for instance in objs:
+            _require_fresh(call, instance, fields)
+    return update(rows, objs, fields, *args, **kwargs)
+
+
+def _iterator(iterator: Method, /, *args: Any, **kwargs: Any) -> Iterator[Any]:
+    return _rows(iterator(*args, **kwargs))
+
+
+def _rows(rows: Generator[Any, None, None]) -> Iterator[Any]:
+    """The query runs at the first row. Later instances are as old as that query, also under a new lock."""
+    first = current_call()
+    with closing(rows):
+        while True:
+            with nullcontext() if current_call() is first else _queried_in(first):
+                row = next(rows, _END)
+            if row is _END:
+                return
+            yield row
+
+
+async def _iterator_async(iterator: Method, /, *args: Any, **kwargs: Any) -> AsyncGenerator[Any, None]:
+    first = current_call()
+    async with aclosing(iterator(*args, **kwargs)) as rows:
+        while True:
+            with _queried_in(first):
+                row = await anext(rows, _END)
+            if row is _END:
+                return
+            yield row
+
+
+@contextmanager
+def _queried_in(call: Call | None) -> Iterator[None]:
+    previous = _query_tokens.set(call.tokens if call else {})
+    try:
+        yield
+    finally:
+        _query_tokens.reset(previous)
+
+
 def _note_loaded(state: ModelState, names: Iterable[str] | None = None) -> None:
     if call := current_call():
+        tokens = _query_tokens.get(call.tokens)
         # A new dict, because the copies of an instance share the old one.
-        loaded = _loaded_with(state) | dict.fromkeys([_ALL] if names is None else names, call.tokens)
-        setattr(state, _ATTRIBUTE, loaded)
+        setattr(state, _ATTRIBUTE, _loaded_with(state) | dict.fromkeys([_ALL] if names is None else names, tokens))
 
 
 def _loaded_with(state: ModelState) -> dict[str, Tokens]:
@@ -55,10 +104,7 @@ def _loaded_with(state: ModelState) -> dict[str, Tokens]:
     return getattr(state, _ATTRIBUTE, {})
 
 
-def _require_fresh(instance: Model, written: Collection[str] | None) -> None:
-    call = current_call()
-    if call is None:
-        return
+def _require_fresh(call: Call, instance: Model, written: Collection[str] | None) -> None:
     if instance._state.adding:
         _note_loaded(instance._state)
     fresh = {name for name, tokens in _loaded_with(instance._state).items() if call.tokens.items() <= tokens.items()}
@@ -71,10 +117,12 @@ def _require_fresh(instance: Model, written: Collection[str] | None) -> None:
         if is_written and not is_expression and names.isdisjoint(fresh):
             raise UsageError(
                 f"{instance._meta.label}.{field.name} was loaded before the lock, so it could overwrite a newer value. "
-                "Call refresh_from_db() inside hold(…) before you change the instance"
+                "Call refresh_from_db() under the lock before you change the instance"
             )
 
 
 _ATTRIBUTE = "fencegate_loaded_with"
 # No field can have this name.
 _ALL = "__all__"
+_END = object()
+_query_tokens: ContextVar[Tokens] = ContextVar("fencegate.query_tokens")

@@ -5,6 +5,7 @@ import functools
 import itertools
 import math
 import secrets
+import threading
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import (
@@ -12,32 +13,42 @@ from contextlib import (
     AbstractContextManager,
     asynccontextmanager,
     contextmanager,
+    nullcontext,
 )
 from typing import Any
 
 import redis
 import redis.asyncio
 from redis.crc import key_slot
+from redis.exceptions import RedisClusterException
 
-from .._locks import finish, log, releasing, timed_out
+from .._errors import timed_out
+from .._locks import finish, log, releasing
 
 
 class RedisLocks:
-    """Takes the same lock as `client.lock(name, timeout=timeout)`. The lease of `timeout` seconds is not renewed."""
+    """Takes the same lock as `client.lock(name, timeout=timeout)`.
+
+    With `renew`, a thread or task keeps the lease of `timeout` seconds until the work ends.
+    """
 
     def __init__(
         self,
         client: redis.Redis | redis.RedisCluster | redis.asyncio.Redis | redis.asyncio.RedisCluster,
         *,
         timeout: float,
+        renew: bool = False,
     ) -> None:
         if not 0 < timeout < math.inf:
             raise ValueError(f"timeout must be the lease in seconds, above 0, not {timeout!r}")
         self._lease_ms = math.ceil(timeout * 1000)
+        self._renews = renew
+        self._renewal_pause = timeout / 3
         self._is_async = isinstance(client, (redis.asyncio.Redis, redis.asyncio.RedisCluster))
         self._is_cluster = isinstance(client, (redis.RedisCluster, redis.asyncio.RedisCluster))
         scripts: Any = client
         self._take = scripts.register_script(_TAKE)
+        self._renew = scripts.register_script(_RENEW)
         self._release = scripts.register_script(_RELEASE)
 
     def __call__(self, name: str, wait: float, /) -> AbstractContextManager[int] | AbstractAsyncContextManager[int]:
@@ -51,7 +62,8 @@ class RedisLocks:
         try:
             while not (token := self._take([name, counter], [holder, self._lease_ms])):
                 time.sleep(next(pauses))
-            yield int(token)
+            with self._renewing(name, holder) if self._renews else nullcontext():
+                yield int(token)
         finally:
             with releasing(name):
                 if not self._release([name], [holder]) and token:
@@ -63,11 +75,50 @@ class RedisLocks:
         try:
             while not (token := await finish(self._take([name, counter], [holder, self._lease_ms]))):
                 await asyncio.sleep(next(pauses))
-            yield int(token)
+            with self._renewing_async(name, holder) if self._renews else nullcontext():
+                yield int(token)
         finally:
             with releasing(name):
                 if not await finish(self._release([name], [holder])) and token:
                     log.warning(_EXPIRED, name)
+
+    @contextmanager
+    def _renewing(self, name: str, holder: str) -> Iterator[None]:
+        def renew() -> None:
+            while not work_ended.wait(self._renewal_pause):
+                with _one_renewal(name):
+                    if not self._renew([name], [holder, self._lease_ms]):
+                        return
+
+        work_ended = threading.Event()
+        try:
+            threading.Thread(target=renew, name="fencegate-renewal", daemon=True).start()
+            yield
+        finally:
+            work_ended.set()
+
+    @contextmanager
+    def _renewing_async(self, name: str, holder: str) -> Iterator[None]:
+        async def renew() -> None:
+            while True:
+                await asyncio.sleep(self._renewal_pause)
+                with _one_renewal(name):
+                    if not await self._renew([name], [holder, self._lease_ms]):
+                        return
+
+        task = asyncio.create_task(renew(), name="fencegate-renewal")
+        try:
+            yield
+        finally:
+            task.cancel()
+
+
+@contextmanager
+def _one_renewal(name: str) -> Iterator[None]:
+    try:
+        yield
+    except (redis.RedisError, RedisClusterException, OSError):
+        log.warning("the lease of the lock %r was not renewed. The library will try again", name, exc_info=True)
 
 
 def _pauses(name: str, wait: float) -> Iterator[float]:
@@ -101,7 +152,7 @@ def _slot(key: str) -> int:
 
 _PAUSE_SECONDS_MIN = 0.01
 _PAUSE_SECONDS_MAX = 0.1
-_EXPIRED = "the lock %r has expired before its work ended. If that happens often, raise its timeout"
+_EXPIRED = "the lock %r has expired before its work ended. If that happens often, set renew=True or raise its timeout"
 
 # The holder's own value counts as free, because redis-py sends the script again after a lost answer. A key of another
 # type is another holder's lock. The counter may expire when the clock is a day past it. Lua counts exactly up to 2^53.
@@ -119,6 +170,11 @@ redis.call('SET', KEYS[2], token)
 if expires then redis.call('PEXPIREAT', KEYS[2], string.format('%.0f', number / 1000 + 86400000)) end
 redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
 return token
+"""
+
+_RENEW = """
+if redis.pcall('GET', KEYS[1]) ~= ARGV[1] then return 0 end
+return redis.call('PEXPIRE', KEYS[1], ARGV[2])
 """
 
 _RELEASE = """

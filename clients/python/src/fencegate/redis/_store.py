@@ -16,7 +16,7 @@ import redis.asyncio
 from .. import _wire
 from .._calls import Call, Store, current_call, stores
 from .._errors import CommitUnknownError, UsageError
-from .._patch import Method, wrap
+from .._patch import Method, method_of, wrap
 
 Commands = list[tuple[Sequence[Any], dict[str, Any]]]
 
@@ -37,12 +37,15 @@ def _install() -> None:
 
 
 def _wrap_classes(client: type, pipeline: Any, command: Method, transaction: Method) -> None:
+    parameters = ("self", "connection", "commands", "raise_on_error")
+    multi = method_of(pipeline, "_execute_transaction", parameters)
+    method_of(pipeline, "_execute_pipeline", parameters)
     wrap(client, "execute_command", command)
     # A command after WATCH runs on a second connection, because its EXEC would end the WATCH.
     wrap(pipeline, "immediate_execute_command", command)
     wrap(pipeline, "pipeline_execute_command", _queue)
-    # These run inside redis-py's retry loop, which doesn't repeat after the library's errors.
-    fenced = functools.partial(transaction, pipeline._execute_transaction)
+    # No public method runs inside redis-py's retry loop, which doesn't repeat after the library's errors.
+    fenced = functools.partial(transaction, multi)
     wrap(pipeline, "_execute_transaction", fenced)
     wrap(pipeline, "_execute_pipeline", fenced)
 
@@ -80,7 +83,7 @@ def _transaction(
     # This connects again if an idle connection was closed. Nothing is sent yet, so redis-py may repeat it.
     connection.check_health()
     try:
-        with _failures(call, pipeline):
+        with _failures(call, pipeline, commands):
             replies = multi(pipeline, connection, [(_wire.redis_command(call.tokens), {}), *commands], False)
     except CommitUnknownError:
         connection.disconnect()
@@ -97,7 +100,7 @@ async def _transaction_async(
     call.check()
     await connection.check_health()
     try:
-        with _failures(call, pipeline):
+        with _failures(call, pipeline, commands):
             replies = await multi(pipeline, connection, [(_wire.redis_command(call.tokens), {}), *commands], False)
     except CommitUnknownError:
         await connection.disconnect()
@@ -106,14 +109,19 @@ async def _transaction_async(
 
 
 @contextmanager
-def _failures(call: Call, pipeline: Any) -> Iterator[None]:
+def _failures(call: Call, pipeline: Any, commands: Commands) -> Iterator[None]:
+    commit = None if all(_word(words[0]) in _READS for words, _ in commands) else call.count_commit()
     # redis-py would put the command, with the application's data, before the text of the error.
     pipeline.annotate_exception = lambda *_: None
     try:
         yield
-    except redis.ResponseError as error:
-        if refusal := _wire.redis_refusal(error):
-            raise call.fail(_wire.at_commit(refusal)) from error
+    except (redis.ResponseError, redis.WatchError) as error:
+        refusal = _wire.redis_refusal(error)
+        failure = _wire.at_commit(refusal) if refusal else None
+        if commit and not isinstance(failure, CommitUnknownError):
+            commit.withdraw()
+        if failure:
+            raise call.fail(failure) from error
         raise
     except (redis.ConnectionError, redis.TimeoutError, redis.InvalidResponse, OSError) as error:
         raise call.fail(_wire.commit_unknown()) from error
@@ -183,4 +191,13 @@ _WITHOUT_DATA = {"AUTH", "CLIENT", "HELLO", "INFO", "PING", "SCRIPT", "UNWATCH",
 _CONTROL = {"DISCARD", "EXEC", "MULTI", "RESET"}
 _BLOCKING = {"BLMOVE", "BLMOVEM", "BLMPOP", "BLPOP", "BRPOP", "BRPOPLPUSH"}
 _BLOCKING |= {"BZMOVE", "BZMPOP", "BZPOPMAX", "BZPOPMIN", "WAIT", "WAITAOF"}
+_READ_NAMES = """
+    BITCOUNT BITFIELD_RO BITPOS DBSIZE DUMP ECHO EVAL_RO EVALSHA_RO EXISTS EXPIRETIME FCALL_RO GEODIST GEOHASH GEOPOS
+    GEOSEARCH GET GETBIT GETRANGE HEXISTS HGET HGETALL HKEYS HLEN HMGET HRANDFIELD HSCAN HSTRLEN HTTL HVALS JSON.GET
+    JSON.MGET KEYS LINDEX LLEN LPOS LRANGE MGET PEXPIRETIME PFCOUNT PING PTTL SCAN SCARD SDIFF SINTER SINTERCARD SISMEMBER
+    SMEMBERS SMISMEMBER SORT_RO SRANDMEMBER SSCAN STRLEN SUNION TIME TTL TYPE XINFO XLEN XPENDING XRANGE XREAD XREVRANGE
+    ZCARD ZCOUNT ZDIFF ZINTER ZLEXCOUNT ZMSCORE ZRANDMEMBER ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZRANK ZREVRANGE
+    ZREVRANGEBYLEX ZREVRANGEBYSCORE ZREVRANK ZSCAN ZSCORE ZUNION
+"""
+_READS = frozenset(_READ_NAMES.split())
 _pools: WeakSet[object] = WeakSet()

@@ -1,44 +1,81 @@
 """Follows the transactions of an engine. No event surrounds a statement or a commit, so this wraps the dialect."""
 
 import copy
+import functools
 from contextlib import AbstractContextManager, nullcontext
+from dataclasses import dataclass
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
 
 from sqlalchemy import Connection, Dialect, Engine, PoolProxiedConnection, event
 from sqlalchemy.engine import ExceptionContext
 
-from .. import _wire
+from .. import _test_mode, _wire
 from .._calls import Call, current_call
-from .._errors import CommitUnknownError, FencedError, UsageError
+from .._errors import Failure, UsageError
 from .._patch import Method, wrap
-from .._sql import Transaction, failure_of
+from .._sql import Transaction, failure_of, turn_guard_off
 from ._users import LastUsers
 
-CURE = "Put hold(…) outside begin(), and call commit() or rollback() before it. A query begins a transaction too"
+CURE = "Take all locks in one call, outside begin(), and call commit() or rollback() before it"
+# The sessions and connections that `Fences.transaction` will commit.
+managed: WeakSet[object] = WeakSet()
+
+
+@dataclass
+class _Progress:
+    """What a connection's events have told. The connection of a dialect's opening queries has no events."""
+
+    has_begun: bool = False
+    """Unlike `in_transaction`, this is already true while the listeners of `begin` run."""
+    by_itself: bool = False
+    """Whether a statement came before the begin."""
+
+
+def install() -> None:
+    """Listens on the class, because `execution_options` makes more engines with the same dialect."""
+    event.listen(Engine, "before_execute", _on_execute)
+    event.listen(Engine, "before_cursor_execute", _progress_of)
+    event.listen(Engine, "commit", _on_commit)
+    for name in ("begin", "begin_twophase"):
+        # First, because the application's own listeners can run statements.
+        event.listen(Engine, name, _on_begin, insert=True)
+    for name in ("commit", "commit_twophase", "rollback", "rollback_twophase"):
+        event.listen(Engine, name, _on_end)
 
 
 def attach(engine: Engine) -> None:
-    # The results of `execution_options` share the dialect, and inherit the events of the first engine.
-    while hasattr(engine, "_proxied"):
-        engine = engine._proxied
     dialect = engine.dialect
     if dialect in _fences:
+        return
+    event.listen(engine, "connect", functools.partial(_on_connect, dialect.name))
+    if _test_mode.is_on:
         return
     _fences[dialect] = _fence_of(dialect)
     wrap(dialect, "do_execute", _execute)
     wrap(dialect, "do_executemany", _execute)
     wrap(dialect, "do_execute_no_params", _execute_without_parameters)
     wrap(dialect, "do_commit", _commit)
-    # First, because the application's own listeners can run statements.
-    event.listen(engine, "begin", _on_begin, insert=True)
-    event.listen(engine, "begin_twophase", _on_begin, insert=True)
-    event.listen(engine, "commit", _on_commit)
     event.listen(engine, "handle_error", _on_error)
 
 
 def is_attached(bind: Engine | Connection | None) -> bool:
     return bind is not None and bind.dialect in _fences
+
+
+def require_engine() -> None:
+    if current_call() and not _fences:
+        raise UsageError(_NOT_ATTACHED)
+
+
+def require_transactions(connection: Connection) -> None:
+    """`Fences.transaction` promises a transaction with the tokens."""
+    if current_call() is None:
+        return
+    if not is_attached(connection):
+        raise UsageError(_NOT_ATTACHED)
+    if _is_autocommit(connection):
+        raise UsageError("a connection with AUTOCOMMIT has no transactions. Use another one, or fences.hold(…)")
 
 
 def has_async_engine() -> bool:
@@ -54,11 +91,31 @@ def begun_in(call: Call) -> dict[Connection, Transaction]:
     return {each: transaction for each, transaction in own_transactions().items() if transaction.call is call}
 
 
+def transaction_of(connection: Connection) -> Transaction | None:
+    return _transactions.get(connection)
+
+
+def began_by_itself(connection: Connection) -> bool:
+    return _progress_of(connection).by_itself
+
+
+def can_end_early(connection: Connection) -> bool:
+    return connection not in managed and _transactions[connection].can_end_early(connection.connection)
+
+
+def adopt(connection: Connection) -> None:
+    if connection in _transactions:
+        _users.use(connection)
+
+
 def _fence_of(dialect: Dialect) -> str:
     if dialect.name == "postgresql" and dialect.driver == "asyncpg":
         return _wire.POSTGRES_FENCE % "$1"
     if dialect.name not in ("postgresql", "mysql", "mariadb") or dialect.paramstyle not in ("format", "pyformat"):
-        raise UsageError(f"{dialect.name}+{dialect.driver} can't be fenced. Use a driver such as psycopg or PyMySQL")
+        raise UsageError(
+            f"{dialect.name}+{dialect.driver} can't be fenced. Use a driver such as psycopg or PyMySQL. "
+            "In tests, call fencegate.use_test_mode() first"
+        )
     return _wire.POSTGRES_FENCE if dialect.name == "postgresql" else _wire.MYSQL_FENCE
 
 
@@ -68,8 +125,30 @@ def _begin(connection: Connection, call: Call | None) -> Transaction:
     return transaction
 
 
+def _on_connect(server: str, driver_connection: object, record: object) -> None:
+    if _test_mode.is_on:
+        turn_guard_off(driver_connection, server)
+
+
+def _progress_of(connection: Connection, *_: object) -> _Progress:
+    return _progress.setdefault(connection, _Progress())
+
+
+def _on_execute(connection: Connection, *_: object) -> None:
+    progress = _progress_of(connection)
+    if not progress.has_begun:
+        progress.by_itself = True
+
+
 def _on_begin(connection: Connection, *_: object) -> None:
-    _begin(connection, current_call())
+    progress = _progress_of(connection)
+    progress.has_begun = True
+    if is_attached(connection):
+        _begin(connection, current_call()).began_by_itself = progress.by_itself
+
+
+def _on_end(connection: Connection, *_: object) -> None:
+    _progress[connection] = _Progress()
 
 
 def _execute(execute: Method, cursor: object, sql: str, parameters: object, context: Any = None) -> None:
@@ -83,25 +162,27 @@ def _execute_without_parameters(execute: Method, cursor: object, sql: str, conte
 
 
 def _statement(cursor: object, sql: str, context: Any) -> AbstractContextManager[None]:
-    # The dialect's opening queries run on a connection that can't begin a transaction.
-    if context is None or not context.root_connection._allow_autobegin:
+    if context is None or context.root_connection not in _progress:
         return nullcontext()
     connection: Connection = context.root_connection
     call = current_call()
+    streams = context.execution_options.get("stream_results", False)
     if _is_autocommit(connection):
         if call is None:
             _begin(connection, None)
             return nullcontext()
-        if context._is_server_side:
-            raise UsageError("inside hold(…), streamed results need a transaction. Use a connection without AUTOCOMMIT")
+        if streams:
+            raise UsageError("under a lock, streamed results need a transaction. Use a connection without AUTOCOMMIT")
         return _begin(connection, call).single_statement(connection.connection, cursor, sql)
-    if connection.get_transaction() is None:
+    if connection.get_transaction() is None and not _progress[connection].has_begun:
         if call is None:
             return nullcontext()
         # A sequence or a column's default runs before SQLAlchemy's own autobegin.
-        connection._autobegin()
+        connection.begin()
     transaction = _transactions.get(connection) or _begin(connection, None)
     _users.use(connection)
+    if streams:
+        transaction.keep_cursor()
     return transaction.statement(connection.connection, sql)
 
 
@@ -115,7 +196,7 @@ def _is_autocommit(connection: Connection) -> bool:
 
 def _on_commit(connection: Connection) -> None:
     """Hands the transaction to `_commit`, which gets only the pool's connection."""
-    if not connection.invalidated:
+    if is_attached(connection) and not connection.invalidated:
         connection.info[_COMMITTING] = None if _is_autocommit(connection) else _transactions.get(connection)
 
 
@@ -136,13 +217,15 @@ def _on_error(context: ExceptionContext) -> BaseException | None:
     if transaction and transaction.is_broken and not context.is_disconnect:
         context.is_disconnect = True
         context.invalidate_pool_on_disconnect = False
-    if not isinstance(error, (FencedError, CommitUnknownError, UsageError)):
+    if not isinstance(error, Failure | UsageError):
         return failure_of(error, current_call())
     return copy.copy(error) if context.sqlalchemy_exception else None
 
 
+_NOT_ATTACHED = "this engine would get no token. Call fencegate.sqlalchemy.attach(engine) when you create it"
 _COMMITTING = "fencegate.committing"
 _fences: WeakKeyDictionary[Dialect, str] = WeakKeyDictionary()
 # The latest transaction of each connection. It may have ended.
 _transactions: WeakKeyDictionary[Connection, Transaction] = WeakKeyDictionary()
+_progress: WeakKeyDictionary[Connection, _Progress] = WeakKeyDictionary()
 _users: LastUsers[Connection] = LastUsers()

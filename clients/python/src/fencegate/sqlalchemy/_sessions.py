@@ -3,14 +3,17 @@
 A call expires the sessions of its own task or thread when it begins. Any other session is expired at its first use.
 """
 
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from typing import Any
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet, ref
 
-from sqlalchemy import Connection, event
-from sqlalchemy.exc import UnboundExecutionError
+from sqlalchemy import Connection, Engine, event
+from sqlalchemy.exc import InvalidRequestError, UnboundExecutionError
 from sqlalchemy.orm import (
     InstanceState,
+    Mapper,
+    Query,
     Session,
     SessionTransaction,
     SessionTransactionOrigin,
@@ -21,6 +24,7 @@ from .._calls import Call, current_call
 from .._errors import UsageError
 from .._patch import Method, wrap
 from .._wire import Tokens
+from . import _connections
 from ._connections import is_attached
 from ._users import LastUsers
 
@@ -31,6 +35,10 @@ class _History:
     """All that the session has cached was loaded after these tokens were drawn."""
     begun_in: Call | None = None
     has_attached_engine: bool = False
+    connections: WeakSet[Connection] = field(default_factory=WeakSet)
+    """Those of its latest transaction."""
+    queried_with: WeakKeyDictionary[object, Tokens] = field(default_factory=WeakKeyDictionary)
+    """The tokens of each statement's latest run. A result makes its objects only when the application reads it."""
 
 
 def install() -> None:
@@ -38,14 +46,50 @@ def install() -> None:
     event.listen(Session, "after_begin", _on_connection)
     event.listen(Session, "before_flush", _on_use)
     event.listen(Session, "detached_to_persistent", _on_detached_added, raw=True)
+    event.listen(Engine, "before_cursor_execute", _on_statement)
+    event.listen(Mapper, "load", _on_load, raw=True)
+    event.listen(Mapper, "refresh", _on_load, raw=True)
     # No event tells of a hit in the identity map. A listener for `do_orm_execute` would change how eager loads run.
-    wrap(Session, "_identity_lookup", _use_and_call)
-    wrap(Session, "_connection_for_bind", _use_and_call)
+    wrap(Session, "get", _get)
+    wrap(Query, "get", _get)
 
 
 def own() -> list[Session]:
     """Leaves out the sessions that have nothing to expire or to end, such as closed ones."""
-    return [each for each in _users.own() if (each.in_transaction() or each.identity_map) and _is_fenced(each)]
+    return [each for each in _users.own() if _is_in_use(each) and _is_fenced(each)]
+
+
+def active() -> list[Session]:
+    """Also leaves out a session that has committed, and now runs its `after_commit` listeners."""
+    return [each for each in own() if each.is_active]
+
+
+def using(connections: Iterable[Connection]) -> set[Session]:
+    return {session for each in connections if (session := _session_of(each)) is not None}
+
+
+def adopt(session: Session) -> None:
+    """Makes the session one of the running task or thread."""
+    for connection in _history(session).connections:
+        _connections.adopt(connection)
+
+
+def uses_other_engine(session: Session) -> bool:
+    return not all(map(is_attached, connections_of(session)))
+
+
+def connections_of(session: Session) -> list[Connection]:
+    return list(_histories[session].connections) if session.in_transaction() else []
+
+
+def has_changed_objects(session: Session) -> bool:
+    """`dirty` also has the objects that were assigned their own values."""
+    return any(map(session.is_modified, session.dirty))
+
+
+def has_explicit_transaction(session: Session) -> bool:
+    transaction = session.get_transaction()
+    return transaction is not None and transaction.origin is not SessionTransactionOrigin.AUTOBEGIN
 
 
 def begun_in(call: Call) -> list[Session]:
@@ -53,10 +97,9 @@ def begun_in(call: Call) -> list[Session]:
 
 
 def has_open_work(session: Session) -> bool:
-    transaction = session.get_transaction()
-    if transaction and transaction.origin is not SessionTransactionOrigin.AUTOBEGIN:
+    if session in _connections.managed or has_explicit_transaction(session):
         return True
-    return bool(session.new or session.deleted or session.dirty)
+    return bool(session.new or session.deleted) or has_changed_objects(session)
 
 
 def enter(session: Session, call: Call) -> None:
@@ -69,12 +112,25 @@ def commit_reads(session: Session) -> None:
     """The application has asked for no commit, so its objects keep their values."""
     if not session.is_active:
         return
+    # A flush would run `before_update` listeners for the objects that were assigned their own values.
+    for each in session.dirty:
+        session.expire(each)
     expire_on_commit = session.expire_on_commit
     session.expire_on_commit = False
     try:
         session.commit()
     finally:
         session.expire_on_commit = expire_on_commit
+
+
+def roll_back(session: Session) -> None:
+    try:
+        session.rollback()
+    except InvalidRequestError:
+        # An `after_commit` listener has failed, and SQLAlchemy has left the committed transaction open.
+        if transaction := session.get_transaction():
+            transaction.close()
+        session.expire_all()
 
 
 def _history(session: Session) -> _History:
@@ -90,17 +146,54 @@ def _history(session: Session) -> _History:
 
 def _on_transaction(session: Session, transaction: SessionTransaction) -> None:
     if transaction.parent is None:
-        _history(session).begun_in = current_call()
+        history = _history(session)
+        history.begun_in = current_call()
+        history.connections.clear()
 
 
 def _on_connection(session: Session, transaction: SessionTransaction, connection: Connection) -> None:
-    if is_attached(connection):
-        _history(session).has_attached_engine = True
+    history = _history(session)
+    history.connections.add(connection)
+    if session in _connections.managed:
+        _connections.require_transactions(connection)
+    if not is_attached(connection):
+        return
+    history.has_attached_engine = True
+    _owners[connection] = ref(session)
+    if session.bind is not connection and (begun := _connections.transaction_of(connection)):
+        begun.began_by_itself = not has_explicit_transaction(session)
 
 
-def _use_and_call(method: Method, session: Session, *args: Any, **kwargs: Any) -> Any:
+def _session_of(connection: Connection) -> Session | None:
+    owner = _owners.get(connection)
+    session = owner() if owner else None
+    return session if session is not None and session.in_transaction() else None
+
+
+def _on_statement(connection: Connection, cursor: object, sql: str, parameters: object, context: Any, many: bool) -> None:
+    session = _session_of(connection)
+    if session is None:
+        return
     _on_use(session)
-    return method(session, *args, **kwargs)
+    if (statement := getattr(context, "invoked_statement", None)) is not None:
+        call = current_call()
+        _histories[session].queried_with[statement] = call.tokens if call else {}
+
+
+def _on_load(state: InstanceState[Any], context: Any, *_: object) -> None:
+    call = current_call()
+    if call is None or getattr(context, "query", None) is None or context.session not in _histories:
+        return
+    history = _histories[context.session]
+    if not call.tokens.items() <= history.queried_with.get(context.query, call.tokens).items():
+        # The object has the old values by now, so the session must expire again at its next use.
+        history.loaded_with = {}
+        raise UsageError("this result is older than the lock, so it could overwrite newer values. Run its query under the lock")
+
+
+def _get(get: Method, source: Session | Query[Any], /, *args: Any, **kwargs: Any) -> Any:
+    _on_use(source if isinstance(source, Session) else source.session)
+    return get(source, *args, **kwargs)
 
 
 def _on_use(session: Session, *_: object) -> None:
@@ -120,13 +213,17 @@ def _on_detached_added(session: Session, state: InstanceState[Any]) -> None:
 
 
 def _expire(session: Session, call: Call) -> None:
-    if session.dirty:
+    if has_changed_objects(session):
         raise UsageError(
             "this session has changes to objects that it had loaded before the lock. "
-            "Commit them before hold(…), or load the objects inside the block before you change them"
+            "Commit them before the lock, or load the objects inside the block before you change them"
         )
     session.expire_all()
     _histories[session].loaded_with = call.tokens
+
+
+def _is_in_use(session: Session) -> bool:
+    return session.in_transaction() or bool(session.identity_map) or session in _connections.managed
 
 
 def _is_fenced(session: Session) -> bool:
@@ -139,4 +236,5 @@ def _is_fenced(session: Session) -> bool:
 
 
 _histories: WeakKeyDictionary[Session, _History] = WeakKeyDictionary()
+_owners: WeakKeyDictionary[Connection, ref[Session]] = WeakKeyDictionary()
 _users: LastUsers[Session] = LastUsers()

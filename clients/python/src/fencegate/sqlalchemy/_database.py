@@ -1,0 +1,98 @@
+"""One transaction on a session or connection of SQLAlchemy.
+
+It relies on autobegin, so that work which calls `begin` or `commit` itself runs as it does under a plain lock.
+"""
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
+from typing import Any
+
+from sqlalchemy import Connection
+from sqlalchemy.orm import Session
+
+from .._one_transaction import Database, wrong_keyword
+from . import _connections, _sessions
+
+
+class SQLAlchemyDatabase(Database):
+    def __init__(self, using: Any) -> None:
+        # A scoped session, as that of Flask-SQLAlchemy.
+        self._using = using() if hasattr(using, "session_factory") else using
+        target = getattr(self._using, "sync_session", getattr(self._using, "sync_connection", self._using))
+        if not isinstance(target, (Session, Connection)):
+            raise TypeError(f"`using` needs an open session or connection, not this {type(using).__name__}")
+        self._target = target
+
+    def adopt(self) -> None:
+        if isinstance(self._target, Session):
+            _sessions.adopt(self._target)
+        else:
+            _connections.adopt(self._target)
+
+    def transaction(self) -> AbstractContextManager[None]:
+        if self._using is not self._target:
+            raise wrong_keyword(self._using, "async with")
+        return self._block()
+
+    @asynccontextmanager
+    async def transaction_async(self) -> AsyncIterator[None]:
+        block = self._block()
+        if self._using is self._target:
+            with block:
+                yield
+            return
+        await self._using.run_sync(lambda _: block.__enter__())
+        try:
+            yield
+        except BaseException as error:
+            await self._using.run_sync(lambda _, *raised: block.__exit__(*raised), type(error), error, error.__traceback__)
+            raise
+        await self._using.run_sync(lambda _: block.__exit__(None, None, None))
+
+    def _block(self) -> AbstractContextManager[None]:
+        target = self._target
+        _connections.require_engine()
+        for connection in _sessions.connections_of(target) if isinstance(target, Session) else [target]:
+            _connections.require_transactions(connection)
+        return self._savepoint() if self._is_inner() else self._outermost()
+
+    def _is_inner(self) -> bool:
+        target = self._target
+        if target in _connections.managed:
+            return True
+        if isinstance(target, Session):
+            return _sessions.has_explicit_transaction(target)
+        return target.in_transaction() and not _connections.began_by_itself(target)
+
+    @contextmanager
+    def _outermost(self) -> Iterator[None]:
+        target = self._target
+        if isinstance(target, Session) and not target.autobegin:
+            target.begin()
+        _connections.managed.add(target)
+        try:
+            yield
+            if target.get_transaction() is not None:
+                target.commit()
+        except BaseException:
+            self._roll_back()
+            raise
+        finally:
+            _connections.managed.discard(target)
+
+    @contextmanager
+    def _savepoint(self) -> Iterator[None]:
+        savepoint = self._target.begin_nested()
+        try:
+            yield
+            if self._target.get_nested_transaction() is savepoint:
+                savepoint.commit()
+        finally:
+            if self._target.get_nested_transaction() is savepoint:
+                savepoint.rollback()
+
+    def _roll_back(self) -> None:
+        if isinstance(self._target, Session):
+            _sessions.roll_back(self._target)
+        else:
+            self._target.rollback()
