@@ -23,6 +23,7 @@ final class BeanProxies {
         return !Modifier.isFinal(type.getModifiers())
             && Stream.of(type.getDeclaredConstructors()).anyMatch(constructor -> !Modifier.isPrivate(constructor.getModifiers()))
             && Stream.of(type.getMethods())
+                .filter(method -> !Modifier.isStatic(method.getModifiers()))
                 .noneMatch(method -> method.getDeclaringClass() != Object.class && Modifier.isFinal(method.getModifiers()));
     }
 }

@@ -23,7 +23,7 @@ final class EntityOrigins {
         Optional<Call> origin = call == null ? null : ORIGINS.get(entity);
         if (origin != null && (origin.isEmpty() || !origin.get().isWithin(call))) {
             throw new IllegalStateException("This " + entity.getClass().getName()
-                + " was loaded before the lock, so it could overwrite newer data. Load it again inside fences.with.");
+                + " was loaded before the lock, so it could overwrite newer data. Load it again inside the call.");
         }
     }
 }

@@ -6,6 +6,7 @@ import java.util.stream.IntStream;
 import org.hibernate.Hibernate;
 import org.hibernate.bytecode.enhance.spi.LazyPropertyInitializer;
 import org.hibernate.collection.spi.PersistentCollection;
+import org.hibernate.engine.spi.SessionFactoryImplementor;
 import org.hibernate.persister.entity.EntityPersister;
 import org.hibernate.type.CollectionType;
 import org.hibernate.type.ComponentType;
@@ -28,7 +29,7 @@ final class EntitySnapshot {
     boolean matches(Object entity) {
         List<Value> present = new EntitySnapshot(persister, entity).values;
         return present.size() == values.size()
-            && IntStream.range(0, values.size()).allMatch(at -> values.get(at).matches(present.get(at)));
+            && IntStream.range(0, values.size()).allMatch(at -> values.get(at).matches(present.get(at), persister.getFactory()));
     }
 
     private void addAll(Type[] types, Object[] properties) {
@@ -62,8 +63,8 @@ final class EntitySnapshot {
 
     /** Without a type, only the same object matches. */
     private record Value(Type type, Object copy) {
-        boolean matches(Value other) {
-            return copy == other.copy || type != null && type == other.type && type.isEqual(copy, other.copy);
+        boolean matches(Value other, SessionFactoryImplementor factory) {
+            return copy == other.copy || type != null && type == other.type && OrmChanges.areCopiesEqual(type, copy, other.copy, factory);
         }
     }
 }

@@ -19,23 +19,25 @@ import javax.sql.DataSource;
 public final class Fences {
     static final Duration WAIT_MAX = Duration.ofSeconds(30);
 
-    private final Locks locks;
+    private volatile Locks locks;
     /** Null without Spring. */
-    private final SpringTransactions transactions;
+    private volatile SpringTransactions transactions;
+    private final boolean hasChosenTransactions;
 
     /** Takes its locks from this service, unless the system property {@code fencegate.test-mode} is true. */
     public Fences(Locks locks) {
         Objects.requireNonNull(locks, "locks");
         this.locks = TestLocks.areChosen() ? new TestLocks(WAIT_MAX) : locks;
-        this.transactions = null;
+        this.hasChosenTransactions = false;
     }
 
     private Fences(Locks locks, SpringTransactions transactions) {
         this.locks = locks;
         this.transactions = transactions;
+        this.hasChosenTransactions = true;
     }
 
-    /** Returns an instance with the same locks, which begins its transactions in this way. Spring Boot does that for each bean. */
+    /** Returns an instance with the same locks, which begins its transactions in this way. Spring Boot's beans have a default. */
     public Fences using(SpringTransactions chosen) {
         return new Fences(locks, Objects.requireNonNull(chosen, "chosen"));
     }
@@ -156,12 +158,14 @@ public final class Fences {
         return tokens.headers();
     }
 
-    Fences withLocks(Locks other) {
-        return new Fences(other, transactions);
+    void replaceLocks(Locks other) {
+        locks = other;
     }
 
-    Fences usingByDefault(SpringTransactions usual) {
-        return transactions == null ? using(usual) : this;
+    void useByDefault(SpringTransactions usual) {
+        if (!hasChosenTransactions) {
+            transactions = usual;
+        }
     }
 
     private <T, E extends Exception> T underOwnLocks(Collection<String> names, Work<T, E> work) throws E {

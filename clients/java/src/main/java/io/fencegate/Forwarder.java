@@ -11,7 +11,7 @@ import java.util.stream.Stream;
 
 /** The base of a proxy that passes most methods on to one object. A proxy is equal only to itself. */
 abstract class Forwarder implements InvocationHandler {
-    /** The public interfaces of a class that a proxy of this library can have. */
+    /** The interfaces of a driver or pool that a proxy of this library can have. */
     private static final ClassValue<Set<Class<?>>> INTERFACES = new ClassValue<>() {
         @Override
         protected Set<Class<?>> computeValue(Class<?> type) {
@@ -55,17 +55,23 @@ abstract class Forwarder implements InvocationHandler {
 
     /** Also has the target's other interfaces, because applications cast to those of their driver or pool. */
     final <T> T proxyLikeTarget(Class<T> type) {
-        Set<Class<?>> types = new LinkedHashSet<>();
-        types.add(type);
-        for (Class<?> other : INTERFACES.get(target.getClass())) {
-            if (!other.getName().startsWith("java.sql.") && !other.isAssignableFrom(type)) {
-                types.add(other);
-            }
+        Set<Class<?>> others = INTERFACES.get(target.getClass());
+        if (others.isEmpty()) {
+            return proxy(type);
         }
-        return type.cast(Proxy.newProxyInstance(Forwarder.class.getClassLoader(), types.toArray(Class<?>[]::new), this));
+        Class<?>[] types = Stream.concat(Stream.of(type), others.stream()).toArray(Class<?>[]::new);
+        try {
+            return type.cast(Proxy.newProxyInstance(Forwarder.class.getClassLoader(), types, this));
+        } catch (IllegalArgumentException conflictingMethods) {
+            return proxy(type);
+        }
     }
 
     private static boolean canImplement(Class<?> type) {
+        // Through its own interfaces, Spring would reach past the proxy.
+        if (type.getName().startsWith("java.") || type.getName().startsWith("org.springframework.")) {
+            return false;
+        }
         try {
             return Modifier.isPublic(type.getModifiers()) && !type.isSealed() && type.getModule().isExported(type.getPackageName())
                 && Class.forName(type.getName(), false, Forwarder.class.getClassLoader()) == type;

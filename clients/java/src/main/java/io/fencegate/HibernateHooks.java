@@ -1,6 +1,8 @@
 package io.fencegate;
 
+import java.util.regex.Pattern;
 import org.hibernate.Hibernate;
+import org.hibernate.Version;
 import org.hibernate.boot.Metadata;
 import org.hibernate.boot.spi.BootstrapContext;
 import org.hibernate.engine.spi.SessionFactoryImplementor;
@@ -22,9 +24,20 @@ import org.hibernate.service.spi.SessionFactoryServiceRegistryBuilder;
 
 /** Hibernate finds this class by itself. It is not for applications. */
 public final class HibernateHooks implements Integrator, SessionFactoryServiceContributor {
+    private static final Pattern TOO_OLD = Pattern.compile("([1-5]|6\\.[01])\\.");
+    private static final Pattern TESTED = Pattern.compile("(6\\.6|7)\\.");
+
     @Override
     public void contribute(SessionFactoryServiceRegistryBuilder services) {
-        services.addInitiator(new OrmCache.Initiator());
+        String version = Version.getVersionString();
+        if (TOO_OLD.matcher(version).lookingAt()) {
+            throw new IllegalStateException("fencegate can't work with Hibernate " + version + ". Use Hibernate 6.6 or 7.");
+        }
+        if (!TESTED.matcher(version).lookingAt()) {
+            System.getLogger("io.fencegate").log(System.Logger.Level.WARNING,
+                "fencegate isn't tested with Hibernate " + version + ", so calls may fail or read old values. Use Hibernate 6.6 or 7.");
+        }
+        services.addInitiator(new OrmCache());
     }
 
     @Override

@@ -65,7 +65,7 @@ final class JdbcProxy extends Forwarder {
     Object handle(Object proxy, Method method, Object[] arguments) throws Throwable {
         try {
             Object result = parent == null ? onConnection(method, arguments) : onAnyObject(method, arguments);
-            return result instanceof Wrapper ? wrapResult(result, method, arguments) : result;
+            return result instanceof Wrapper && isStandard(method.getDeclaringClass()) ? wrapResult(result, method, arguments) : result;
         } catch (SQLException error) {
             transaction.notice(error);
             throw error;

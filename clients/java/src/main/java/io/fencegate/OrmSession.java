@@ -8,7 +8,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.WeakHashMap;
-import org.hibernate.BaseSessionEventListener;
+import java.util.stream.Stream;
+import org.hibernate.SessionEventListener;
 import org.hibernate.engine.spi.EntityEntry;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.springframework.orm.jpa.EntityManagerHolder;
@@ -18,7 +19,7 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
  * A Hibernate session that is open across the start of a call, as with open-in-view. The call detaches its entities.
  * Hibernate would silently ignore later changes of them, so this class watches them for the rest of the session.
  */
-final class OrmSession extends BaseSessionEventListener {
+final class OrmSession implements SessionEventListener {
     private static final long serialVersionUID = 1;
     /** Only the session keeps its listener alive, because the listener refers to the session. */
     private static final WeakIdentityMap<WeakReference<OrmSession>> ALL = new WeakIdentityMap<>();
@@ -28,6 +29,9 @@ final class OrmSession extends BaseSessionEventListener {
     private final transient SessionImplementor session;
     private transient Map<Object, EntitySnapshot> detached = new IdentityHashMap<>(1);
     private transient volatile Thread lastThread;
+    /** The entities that were in the session at the end of the last call, or null. */
+    private transient List<Object> leftByCall;
+    private transient List<Runnable> afterFlush;
 
     private OrmSession(SessionImplementor session) {
         this.session = session;
@@ -39,7 +43,7 @@ final class OrmSession extends BaseSessionEventListener {
         OrmSession watcher = known == null ? null : known.get();
         if (watcher == null) {
             watcher = new OrmSession(session);
-            session.getEventListenerManager().addListener(watcher);
+            session.addEventListeners(watcher);
             ALL.put(session, new WeakReference<>(watcher));
         }
         if (watcher.lastThread != Thread.currentThread()) {
@@ -61,15 +65,15 @@ final class OrmSession extends BaseSessionEventListener {
 
     void requireSaved() {
         requireUnchanged();
-        if (session.isDirty()) {
+        if (new OrmChanges(session).exist()) {
             throw new IllegalStateException(
-                "Hibernate's session has unsaved changes from before the lock. Save them first, or make them inside fences.with.");
+                "Hibernate's session has unsaved changes from before the lock. Save them first, or make them inside the call.");
         }
     }
 
     void detachAll() {
         Map<Object, EntitySnapshot> watched = detached;
-        for (Map.Entry<Object, EntityEntry> entry : session.getPersistenceContextInternal().reentrantSafeEntityEntries()) {
+        for (Map.Entry<Object, EntityEntry> entry : session.getPersistenceContext().reentrantSafeEntityEntries()) {
             Object entity = entry.getKey();
             EntityOrigins.markStale(entity);
             if (entry.getValue().isModifiableEntity()) {
@@ -84,18 +88,19 @@ final class OrmSession extends BaseSessionEventListener {
     void dropUnsaved() {
         try {
             requireUnchanged();
-            if (session.isDirty()) {
-                throw new IllegalStateException("Hibernate's session had unsaved changes at the end of fences.with, "
-                    + "so they are not written. Make them in a transaction inside the call.");
+            if (new OrmChanges(session).exist()) {
+                throw new IllegalStateException("Hibernate's session had unsaved changes at the end of the call, so they are dropped. "
+                    + "Earlier commits of the call stay. Make each change in a transaction inside the call.");
             }
         } catch (RuntimeException error) {
             session.clear();
             throw error;
         }
+        leftByCall = Stream.of(session.getPersistenceContext().reentrantSafeEntityEntries()).map(Map.Entry::getKey).toList();
     }
 
     void requireUnchanged() {
-        detached.keySet().removeIf(session.getPersistenceContextInternal()::isEntryFor);
+        detached.keySet().removeIf(session.getPersistenceContext()::isEntryFor);
         detached.forEach((entity, snapshot) -> {
             if (!snapshot.matches(entity)) {
                 throw new IllegalStateException("This " + entity.getClass().getName()
@@ -112,6 +117,33 @@ final class OrmSession extends BaseSessionEventListener {
     /** After the application's own {@code clear}, the entities would be detached without this library too. */
     void forgetAll() {
         detached = new IdentityHashMap<>(1);
+        leftByCall = null;
+    }
+
+    /** Each flush would write a row with a value without {@code equals} again. After the call, that write would lack its lock. */
+    @Override
+    public void flushStart() {
+        if (leftByCall != null && afterFlush == null) {
+            afterFlush = leftByCall.stream().map(new OrmChanges(session)::hideSeemingChanges).toList();
+        }
+    }
+
+    @Override
+    public void flushEnd(int entities, int collections) {
+        if (afterFlush != null) {
+            afterFlush.forEach(Runnable::run);
+            afterFlush = null;
+        }
+    }
+
+    @Override
+    public void partialFlushStart() {
+        flushStart();
+    }
+
+    @Override
+    public void partialFlushEnd(int entities, int collections) {
+        flushEnd(entities, collections);
     }
 
     @Override

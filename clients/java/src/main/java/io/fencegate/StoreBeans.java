@@ -12,7 +12,11 @@ import org.springframework.aop.framework.AopProxyUtils;
 import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.beans.factory.support.DefaultListableBeanFactory;
+import org.springframework.boot.jdbc.metadata.DataSourcePoolMetadata;
 import org.springframework.boot.jdbc.metadata.DataSourcePoolMetadataProvider;
 import org.springframework.core.Ordered;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
@@ -20,7 +24,7 @@ import org.springframework.jdbc.datasource.DelegatingDataSource;
 import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 
 /** Fences the application's DataSource beans, and the Redis connection factories that its settings name. Completes each Fences bean. */
-final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton, Ordered {
+final class StoreBeans implements BeanFactoryPostProcessor, BeanPostProcessor, SmartInitializingSingleton, Ordered {
     private final Settings settings;
     private final BeanFactory beans;
     private final Interceptor interceptor;
@@ -39,9 +43,16 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
     }
 
     @Override
+    public void postProcessBeanFactory(ConfigurableListableBeanFactory factory) {
+        if (settings.testMode()) {
+            TestModeBeans.replaceLocks((DefaultListableBeanFactory) factory, settings);
+        }
+    }
+
+    @Override
     public Object postProcessAfterInitialization(Object bean, String name) {
         if (bean instanceof Fences fences) {
-            return complete(fences);
+            complete(fences);
         }
         if (bean instanceof DataSource source && (settings.dataSources() == null || settings.dataSources().contains(name))) {
             fenced.add(name);
@@ -52,9 +63,8 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
             fenced.add(name);
             return FencedRedis.wrap(factory);
         }
-        if (bean instanceof DataSourcePoolMetadataProvider provider) {
-            // For its metrics, Spring Boot reads a private field of the pool. That field is empty in a proxy.
-            return (DataSourcePoolMetadataProvider) source -> provider.getDataSourcePoolMetadata(pool(source));
+        if (Frameworks.BOOT_JDBC && bean instanceof DataSourcePoolMetadataProvider provider) {
+            return new PoolMetadata(provider);
         }
         return bean;
     }
@@ -70,10 +80,14 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
         requireFenced(settings.redisConnectionFactories(), "redis-connection-factories", "LettuceConnectionFactory");
     }
 
-    private Fences complete(Fences fences) {
-        Fences locking = settings.testMode() ? fences.withLocks(new TestLocks(settings.waitMax())) : fences;
-        // A mock answers null, for which Spring keeps the bean.
-        return Frameworks.SPRING_TX && locking != null ? locking.usingByDefault(SpringTransactions.of(beans)) : locking;
+    /** Changes the bean itself, because a copy would take the place of a test's spy. */
+    private void complete(Fences fences) {
+        if (settings.testMode()) {
+            fences.replaceLocks(new TestLocks(settings.waitMax()));
+        }
+        if (Frameworks.SPRING_TX) {
+            fences.useByDefault(SpringTransactions.of(beans));
+        }
     }
 
     private void requireFenced(Set<String> names, String setting, String type) {
@@ -113,6 +127,14 @@ final class StoreBeans implements BeanPostProcessor, SmartInitializingSingleton,
             return pool(outer.getTargetDataSource());
         }
         return AopProxyUtils.getSingletonTarget(source) instanceof DataSource target ? pool(target) : source;
+    }
+
+    /** For its metrics, Spring Boot reads a private field of the pool. That field is empty in a proxy. */
+    private record PoolMetadata(DataSourcePoolMetadataProvider provider) implements DataSourcePoolMetadataProvider {
+        @Override
+        public DataSourcePoolMetadata getDataSourcePoolMetadata(DataSource source) {
+            return provider.getDataSourcePoolMetadata(pool(source));
+        }
     }
 
     private record Interceptor(boolean isTest) implements MethodInterceptor {

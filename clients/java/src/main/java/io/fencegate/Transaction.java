@@ -11,7 +11,7 @@ abstract class Transaction {
     static final String LEFT_OPEN = "A transaction was still open at the end of the call, so it is discarded. "
         + "Earlier commits of the call stay. Commit each transaction inside the call.";
     static final String OTHER_CALL =
-        "This transaction was begun with other locks. Begin and end it inside one fences.with, and use fences.carry for other threads.";
+        "This transaction was begun with other locks. Begin and end it inside one call, on its thread or in a task that it has carried.";
 
     /** Weak, so that a connection that nobody has closed can still be collected. */
     private static final ThreadLocal<Map<Transaction, Boolean>> OF_THREAD =

@@ -14,6 +14,7 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.event.TransactionalEventListener;
 
 /** A Spring Boot application with its default settings, Hibernate's caches, Flyway, metrics and ShedLock. */
 @Configuration(proxyBeanMethods = false)
@@ -48,6 +49,14 @@ class Shop {
     @Bean
     Nightly nightly() {
         return new Nightly();
+    }
+
+    @TransactionalEventListener
+    void onPaid(Paid event) {
+        event.reaction().run();
+    }
+
+    record Paid(Runnable reaction) {
     }
 
     static class Nightly {
