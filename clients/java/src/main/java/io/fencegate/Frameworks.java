@@ -5,6 +5,7 @@ final class Frameworks {
     static final boolean BOOT_JDBC = has("org.springframework.boot.jdbc.metadata.DataSourcePoolMetadataProvider");
     static final boolean CURATOR = has("org.apache.curator.framework.CuratorFramework");
     static final boolean REDISSON = has("org.redisson.api.RedissonClient");
+    static final boolean SHEDLOCK = has("net.javacrumbs.shedlock.core.LockProvider");
     static final boolean HIBERNATE = has("org.hibernate.Session");
     static final boolean SPRING_ORM = has("org.springframework.orm.jpa.EntityManagerHolder");
     static final boolean SPRING_JDBC = has("org.springframework.jdbc.datasource.DelegatingDataSource");

@@ -27,6 +27,9 @@ final class TestModeBeans implements ApplicationContextInitializer<ConfigurableA
             if (isOn && factory instanceof DefaultListableBeanFactory beans) {
                 Settings settings = Settings.of(context.getEnvironment());
                 addIfMissing(beans, "fencegateStores", StoreBeans.class, () -> new StoreBeans(settings, beans));
+                if (Frameworks.SHEDLOCK) {
+                    addIfMissing(beans, "fencegateLockProviders", LockProviderBeans.class, () -> new LockProviderBeans(true));
+                }
             }
         });
     }
