@@ -10,6 +10,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import django_project
+import pymysql
 import pytest
 from comparison import Lock
 from fencegate import Fences
@@ -25,6 +26,8 @@ os.environ |= {"no_proxy": "*", "AWS_EC2_METADATA_DISABLED": "true"}
 # Django takes psycopg if it can import it.
 if os.environ.get("DJANGO_DRIVER") == "psycopg2":
     sys.modules["psycopg"] = None
+elif os.environ.get("DJANGO_DRIVER") == "pymysql":
+    pymysql.install_as_MySQLdb()
 
 
 def pytest_runtest_setup():

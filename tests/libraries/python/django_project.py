@@ -20,7 +20,7 @@ def set_up(world):
         databases[f"{store}-plain"] = databases[f"{store}-direct"] | {"OPTIONS": WITHOUT_GUARD[store]}
         databases[f"{store}-manual-pass"] = databases[f"{store}-pass"] | {"AUTOCOMMIT": False}
         databases[f"{store}-manual"] = databases[f"{store}-deny"] | {"AUTOCOMMIT": False}
-    pool = {"pool": {"min_size": 1}, "server_side_binding": True} if "DJANGO_DRIVER" not in os.environ else {}
+    pool = {"pool": {"min_size": 1}, "server_side_binding": True} if os.environ.get("DJANGO_DRIVER") != "psycopg2" else {}
     databases["postgres-special"] = databases["postgres-deny"] | {"OPTIONS": pool | {"isolation_level": 3}, "CONN_HEALTH_CHECKS": True}
     databases["mysql-special"] = databases["mysql-deny"] | {"OPTIONS": {"isolation_level": "repeatable read"}}
     installed = ["fencegate.django", "django.contrib.postgres", "bank"]

@@ -1,6 +1,7 @@
 """Django imports this module by its name, before any model."""
 
-import django
+# The backends' modules can't be imported before this one.
+import django.db.models
 from django.apps import AppConfig
 
 from .._patch import require_version

@@ -1,0 +1,63 @@
+"""What needs a process of its own: the test mode, versions that can't work, and the released items."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from programs import IS_LONG
+
+HERE = Path(__file__).resolve().parent
+RELEASED = HERE.parents[1] / "released"
+NOTICE = "test mode is on, so nothing is protected"
+
+
+def python(*arguments, cwd=HERE, **environment):
+    command = [sys.executable, "-B", *arguments]
+    return subprocess.run(command, cwd=cwd, env=os.environ | environment, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize(("server", "has_library"), [("sqlite", False), ("sqlite", True), ("postgres", True)] + [("mysql", True)] * IS_LONG)
+def test_tests_of_an_application_need_no_gate_and_no_lock_server(world, tmp_path, server, has_library):
+    folder = shutil.copytree(HERE / "application", tmp_path / "application")
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop", "TEST": {"NAME": "shop_tests"}}
+    if server != "sqlite":
+        database["ENGINE"] = f"django.db.backends.{'postgresql' if server == 'postgres' else server}"
+        database |= {"HOST": "127.0.0.1", "PORT": world.port[server, "direct"], "USER": "app", "PASSWORD": "secret"}
+    environment = {"DATABASE": json.dumps(database), "DJANGO_SETTINGS_MODULE": "settings"}
+    if has_library:
+        environment["TEST_MODE"] = "true"
+        guard = [world.program, "guard", "mariadb" if server == "mysql" else "postgres", "till_order", "order/{id}"]
+        migration = subprocess.check_output([*guard, "--format", "django", "--after", "till.0001_orders"])
+        (folder / "till/migrations/0002_guard.py").write_bytes(migration)
+    ended = python("-m", "pytest", "--disable-plugin-autoload", "-pdjango", "-pfencegate", "checks.py", cwd=folder, **environment)
+    assert ended.returncode == 0, ended.stdout + ended.stderr
+    assert (NOTICE in ended.stdout) == has_library
+
+
+@pytest.mark.parametrize(("value", "answer"), [("true", NOTICE), ('"false"', "must be True or False")])
+def test_test_mode_is_explicit_and_says_so(value, answer):
+    ended = python("-m", "django", "check", "--settings", "settings", cwd=HERE / "application", DATABASE="{}", TEST_MODE=value)
+    assert answer in ended.stderr
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "import django; django.__version__ = '3.2.25'; import fencegate.django.apps",
+        "from django.db.models import Model; del Model.save_base; import fencegate.django.apps",
+        "import sqlalchemy; sqlalchemy.__version__ = '1.4.54'; import fencegate.sqlalchemy",
+        "import redis, fencegate.redis; redis.client.Pipeline._execute_pipeline = len; fencegate.redis.attach(redis.Redis())",
+    ],
+)
+def test_version_that_cannot_work_fails_at_the_start(code):
+    assert "UsageError: fencegate can't work with" in python("-c", code).stderr
+
+
+def test_released_items_are_unchanged():
+    released = {line for file in RELEASED.glob("*/python.txt") for line in file.read_text().splitlines()}
+    assert "def fencegate.Fences.hold(self, name, more)" in released
+    assert released - set(python(RELEASED / "python_items.py").stdout.splitlines()) == set()
