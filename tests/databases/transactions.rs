@@ -356,6 +356,11 @@ fn only_whole_listed_statements_need_no_token(db: &Database) {
                 "SELECT @@session.sql_mode AS a, @@version LIMIT 1",
                 "SHOW VARIABLES LIKE 'a%'",
                 "set autocommit=1, sql_mode = concat(@@sql_mode,',STRICT_TRANS_TABLES')",
+                // From the login of MariaDB Connector/J 3.5.11.
+                "set session_track_system_variables=CONCAT('autocommit',\
+                 IF(LOCATE('*',@@session_track_system_variables)>0 OR FIND_IN_SET('last_gtid',\
+                 LOWER(REPLACE(@@session_track_system_variables,' ','')))>0,',last_gtid','')),\
+                 session_track_schema=1,NAMES utf8mb4",
             ],
         ),
     ];
@@ -393,6 +398,7 @@ fn only_whole_listed_statements_need_no_token(db: &Database) {
                 "SET STATEMENT sql_mode = '' FOR DELETE FROM latch",
                 "SHOW TABLES WHERE f()",
                 "SET sql_mode = a.concat(1)",
+                "SET sql_mode = lower(f())",
                 "/*!999999 SHOW */ DELETE FROM latch",
                 "BEGIN NOT ATOMIC DELETE FROM latch; END",
                 "SELECT @@version INTO OUTFILE 'x'",

@@ -230,7 +230,16 @@ const REACH_FURTHER: [&str; 7] = [
     "statement",
 ];
 /// No stored function can take the place of these.
-const FUNCTIONS: [&str; 5] = ["concat", "replace", "if", "coalesce", "in"];
+const FUNCTIONS: [&str; 8] = [
+    "concat",
+    "replace",
+    "if",
+    "coalesce",
+    "in",
+    "locate",
+    "find_in_set",
+    "lower",
+];
 
 static SEQUENCE: LazyLock<Listed> = LazyLock::new(|| {
     let start =
