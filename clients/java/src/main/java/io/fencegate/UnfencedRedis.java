@@ -1,14 +1,20 @@
 package io.fencegate;
 
 import java.lang.reflect.Method;
+import java.util.List;
 import java.util.Set;
+import java.util.stream.Stream;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.springframework.aop.framework.ProxyFactory;
 import org.springframework.dao.InvalidDataAccessApiUsageException;
 import org.springframework.data.redis.connection.RedisCommandsProvider;
 import org.springframework.data.redis.connection.RedisConnection;
+import org.springframework.data.redis.connection.lettuce.LettuceConnection;
 
 /** A connection that was taken outside a call, or one of its groups of commands. It refuses to work inside a call. */
 final class UnfencedRedis extends Forwarder {
     private static final Set<String> HARMLESS = Set.of("close", "isClosed", "isQueueing", "isPipelined", "isSubscribed", "getSubscription");
+    private static final List<String> GROUPS = Stream.of(RedisCommandsProvider.class.getMethods()).map(Method::getName).toList();
 
     private Multi multi;
 
@@ -16,8 +22,15 @@ final class UnfencedRedis extends Forwarder {
         super(target);
     }
 
+    /** Keeps the class, because applications cast to LettuceConnection. */
     static RedisConnection wrap(RedisConnection connection) {
-        return new UnfencedRedis(connection).proxy(RedisConnection.class);
+        UnfencedRedis handler = new UnfencedRedis(connection);
+        ProxyFactory proxies = new ProxyFactory();
+        proxies.setTarget(connection);
+        proxies.setInterfaces(RedisConnection.class);
+        proxies.setProxyTargetClass(connection.getClass() == LettuceConnection.class);
+        proxies.addAdvice((MethodInterceptor) invocation -> handler.invoke(null, invocation.getMethod(), invocation.getArguments()));
+        return (RedisConnection) proxies.getProxy();
     }
 
     @Override
@@ -35,8 +48,7 @@ final class UnfencedRedis extends Forwarder {
             multi.markEnded();
             multi = null;
         }
-        boolean isGroup = method.getDeclaringClass() == RedisCommandsProvider.class;
-        return isGroup ? new UnfencedRedis(result).proxy(method.getReturnType()) : result;
+        return GROUPS.contains(method.getName()) ? new UnfencedRedis(result).proxy(method.getReturnType()) : result;
     }
 
     /** While it is open, the thread can't take a new lock. */

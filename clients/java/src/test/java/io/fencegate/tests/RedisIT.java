@@ -29,6 +29,7 @@ import org.junit.jupiter.api.Test;
 import org.springframework.dao.DataAccessException;
 import org.springframework.data.redis.connection.RedisConnection;
 import org.springframework.data.redis.connection.ReturnType;
+import org.springframework.data.redis.connection.lettuce.LettuceConnection;
 import org.springframework.data.redis.connection.lettuce.LettuceConnectionFactory;
 import org.springframework.data.redis.core.ReactiveStringRedisTemplate;
 import org.springframework.data.redis.core.RedisOperations;
@@ -189,6 +190,15 @@ class RedisIT {
             FENCES.with(name(order), () -> 1);
         }));
         assertMisuse("before the lock", () -> redis.execute(session(() -> FENCES.with(name(order), this::paid))));
+    }
+
+    @Test
+    void connectionOutsideACallKeepsItsClass() throws Exception {
+        try (var connection = (LettuceConnection) redis.getRequiredConnectionFactory().getConnection()) {
+            assertEquals("PONG", connection.getNativeConnection().ping().get());
+            var strings = connection.stringCommands();
+            assertMisuse("before the lock", () -> FENCES.with(name(order), () -> strings.get(key.getBytes())));
+        }
     }
 
     @Test
