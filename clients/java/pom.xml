@@ -265,7 +265,7 @@
             </executions>
           </plugin>
           <plugin>
-            <!-- For OlderRedissonIT. -->
+            <!-- Older versions, which some tests load in place of the present ones. -->
             <artifactId>maven-dependency-plugin</artifactId>
             <version>3.8.1</version>
             <configuration>
@@ -274,6 +274,7 @@
                 <item><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>3.13.6</version></item>
                 <item><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>3.17.7</version></item>
                 <item><groupId>org.redisson</groupId><artifactId>redisson</artifactId><version>3.24.3</version></item>
+                <item><groupId>io.lettuce</groupId><artifactId>lettuce-core</artifactId><version>6.5.0.RELEASE</version></item>
               </artifactItems>
             </configuration>
             <executions>

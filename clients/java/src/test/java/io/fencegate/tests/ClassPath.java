@@ -20,6 +20,12 @@ final class ClassPath {
         return Stream.of(System.getProperty("java.class.path").split(File.pathSeparator)).map(File::new);
     }
 
+    /** Replaces one jar with a version that pom.xml has fetched. */
+    static Stream<File> with(String artifact, String version) {
+        File jar = new File("target/check/dependency/" + artifact + "-" + version + ".jar");
+        return ofTests().map(file -> file.getName().startsWith(artifact + "-") ? jar : file);
+    }
+
     static Object run(Stream<File> files, Class<? extends Callable<?>> program, Object... arguments) throws IOException {
         List<URL> path = new ArrayList<>();
         for (File file : files.toList()) {

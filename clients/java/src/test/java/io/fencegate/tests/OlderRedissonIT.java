@@ -13,7 +13,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import io.fencegate.FencedLockProvider;
 import io.fencegate.Fences;
 import io.fencegate.RedissonLocks;
-import java.io.File;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.time.Duration;
@@ -33,7 +32,7 @@ import org.redisson.client.codec.StringCodec;
 import org.redisson.config.Config;
 import org.springframework.beans.BeanUtils;
 
-/** The versions of Redisson treat a script's keys differently. They must all count in the same keys. pom.xml fetches their jars. */
+/** The versions of Redisson treat a script's keys differently. They must all count in the same keys. */
 class OlderRedissonIT {
     private static final Duration HOUR = Duration.ofHours(1);
 
@@ -47,7 +46,7 @@ class OlderRedissonIT {
     @MethodSource("clients")
     void callWorksWhereThePlainLockDoes(String version, String prefix) throws Exception {
         String lock = name(newOrder());
-        assertCounted(prefix + lock, ClassPath.run(with(version), Worker.class, port("redis"), prefix, lock));
+        assertCounted(prefix + lock, ClassPath.run(ClassPath.with("redisson", version), Worker.class, port("redis"), prefix, lock));
     }
 
     @Test
@@ -58,17 +57,12 @@ class OlderRedissonIT {
 
     @Test
     void versionThatCannotWorkFailsAtTheStart() throws Exception {
-        assertTrue(ClassPath.run(with("3.10.7"), Start.class).toString().contains("Use Redisson 3.13"));
+        assertTrue(ClassPath.run(ClassPath.with("redisson", "3.10.7"), Start.class).toString().contains("Use Redisson 3.13"));
     }
 
     private static void assertCounted(String key, Object token) {
         assertEquals(token, REDISSON.getBucket("{" + key + "}:fencing-token", StringCodec.INSTANCE).get());
         assertEquals(token, REDISSON.getBucket("redisson_lock_token:{" + key + "}", StringCodec.INSTANCE).get());
-    }
-
-    private static Stream<File> with(String version) {
-        File jar = new File("target/check/dependency/redisson-" + version + ".jar");
-        return ClassPath.ofTests().map(file -> file.getName().startsWith("redisson-") ? jar : file);
     }
 
     /** Takes the plain lock, the lock of a task and that of a call. Returns the last token. */

@@ -24,6 +24,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.Callable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.springframework.dao.DataAccessException;
@@ -226,6 +227,18 @@ class RedisIT {
             relay.loseNextCommit();
             assertThrows(CommitUnknownException.class, () -> FENCES.with(name(order), () -> values.increment(key)));
             assertEquals(1, REDISSON.getAtomicLong(key).get());
+        }
+    }
+
+    @Test
+    void versionThatCannotWorkFailsAtTheStart() throws Exception {
+        assertTrue(ClassPath.run(ClassPath.with("lettuce-core", "6.5.0.RELEASE"), Start.class).toString().contains("Use Lettuce 6.6"));
+    }
+
+    public record Start() implements Callable<String> {
+        @Override
+        public String call() {
+            return assertThrows(IllegalStateException.class, () -> FencedRedis.wrap(new LettuceConnectionFactory())).getMessage();
         }
     }
 
