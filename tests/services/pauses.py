@@ -13,13 +13,20 @@ from typing import NamedTuple
 from instances import PATIENCE
 
 ROUTES = ["pay", "settle", "charge", "transfer"]
+# After their commit, these read the order again: one in its call, and one in a hook.
+READ_AFTER_COMMIT = {"charge", "transfer"}
+# The services give this status for the errors after which the guide says to try again, and for no other.
 REFUSED = 409
+# The payment is committed, but a later step was refused.
+BOOKED = 202
 TELLERS = 8
 # The tellers work on so many orders at a time. After every tenth payment, a new order replaces the oldest.
 BUSY_ORDERS = 16
 MESSAGES_PER_PAUSE = 100
 PAUSE_SECONDS_MAX = 0.3
-TRIES_MAX = 20
+TRIES_MAX = 5
+# Plain locks must lose an update within so many payments. More would only make that easier.
+UNFENCED_PAYMENTS_MAX = 1000
 
 
 class Payment(NamedTuple):
@@ -32,6 +39,12 @@ class Payment(NamedTuple):
     def send(self, instance):
         return instance.ask(f"/orders/{self.order}/{self.route}", source=self.source, amount=self.amount, total=self.amount)
 
+    def receipt(self, status, text):
+        """None unless the service says that it has paid."""
+        if status == BOOKED and self.route in READ_AFTER_COMMIT:
+            return {"amount": self.amount}
+        return json.loads(text) if status == 200 else None
+
     def changes(self, receipt):
         """What the service says that it has added to each order."""
         return {self.order: receipt["amount"], self.source: -self.amount if self.route == "transfer" else 0}
@@ -41,7 +54,7 @@ class Payment(NamedTuple):
 
 
 def has_lost_lock(status, text):
-    """Any other refusal is a fault, even if a second try succeeds."""
+    """With one pause and a healthy gate, any other refusal is a fault, even if a second try succeeds."""
     return status == REFUSED and re.search("stale-token|before it (had a|got its) token", text)
 
 
@@ -54,9 +67,10 @@ def check_steps(pair):
         statuses = []
         while status := pause_at(shop, route, lost, len(statuses)):
             statuses.append(status)
-        assert set(statuses) == {200, REFUSED}, f"{route}: {statuses}"
-        counts.append(f"{route} {statuses.count(REFUSED)}/{len(statuses)}")
-    return "refused/paused: " + ", ".join(counts)
+        expected = {200, REFUSED, BOOKED} if route in READ_AFTER_COMMIT else {200, REFUSED}
+        assert set(statuses) == expected, f"{route}: {statuses}"
+        counts.append(f"{route} {statuses.count(REFUSED)}/{statuses.count(BOOKED)}/{len(statuses)}")
+    return "refused/booked/paused: " + ", ".join(counts)
 
 
 def pause_at(shop, route, lost, step):
@@ -84,11 +98,12 @@ def pause_at(shop, route, lost, step):
         status, text = answer.result()
 
     story = f"{route}, paused before {held.result()[:200]}: {status} {text}"
-    assert status == 200 or has_lost_lock(status, text), f"{story}\n{shop.pausing.end_of_log()}"
+    receipt = payment.receipt(status, text)
+    assert receipt or has_lost_lock(status, text), f"{story}\n{shop.pausing.end_of_log()}"
     if status == REFUSED:
         second_status, text = payment.send(shop.pausing)
         assert second_status == 200, f"{story}. The second try: {text}"
-    receipt = json.loads(text)
+        receipt = json.loads(text)
     expected = payment.changes(receipt)
     expected[contested] += 1000
     assert payment.fits(receipt) and shop.paid(expected) == expected, f"{story}. The orders: {shop.paid(expected)}"
@@ -98,22 +113,24 @@ def pause_at(shop, route, lost, step):
 def check_bank(pair):
     bank = Bank(pair.shop("fenced"), pair.options.payments)
     wrong = bank.run_with_pauses()
-    assert not wrong, f"these orders differ from their receipts: {wrong}"
+    assert not wrong, f"{bank.summary(wrong)}. These orders differ from their receipts: {wrong}"
     assert bank.counts["refused"], "no worker was refused, so the bank shows nothing"
+    assert bank.counts["booked"], "no worker was refused after its commit, so the bank shows nothing about doubled payments"
+    assert bank.counts["given up"] <= len(bank.payments) // 100, f"{TRIES_MAX} tries are often too few: {bank.summary(wrong)}"
     return bank.summary(wrong)
 
 
 def check_unfenced(pair):
     shop = pair.shop("plain")
     assert not Bank(shop, 200).run(), "the plain locks lose updates even without a pause"
-    bank = Bank(shop, pair.options.payments, may_deadlock=True)
+    bank = Bank(shop, min(pair.options.payments, UNFENCED_PAYMENTS_MAX), may_deadlock=True)
     wrong = bank.run_with_pauses()
     assert wrong, "no update was lost, so the bank shows nothing"
     return bank.summary(wrong)
 
 
 class Bank:
-    """Tellers send payments to both instances, and repeat those that are refused."""
+    """Tellers send payments to both instances, and repeat a refused one a few times. If they give up, it must not be paid."""
 
     def __init__(self, shop, count, may_deadlock=False):
         self.shop, self.may_deadlock = shop, may_deadlock
@@ -140,6 +157,8 @@ class Bank:
         with ThreadPoolExecutor(TELLERS) as tellers:
             receipts = tellers.map(self.pay, self.payments, itertools.cycle(self.instances))
             for payment, receipt in zip(self.payments, receipts, strict=True):
+                if receipt is None:
+                    continue
                 expected.update(payment.changes(receipt))
                 if not payment.fits(receipt):
                     wrong.add(payment.order)
@@ -149,17 +168,24 @@ class Bank:
         if instance is self.shop.pausing:
             with self.mutex:
                 self.pausable.add(payment)
+        receipt = self.try_to_pay(payment, instance)
+        with self.mutex:
+            self.pausable.discard(payment)
+            self.counts["given up"] += receipt is None
+        return receipt
+
+    def try_to_pay(self, payment, instance):
         for _ in range(TRIES_MAX):
             status, text = payment.send(instance)
             with self.mutex:
-                if status == 200:
-                    self.pausable.discard(payment)
-                    return json.loads(text)
+                self.counts["booked"] += status == BOOKED
+                if receipt := payment.receipt(status, text):
+                    return receipt
                 self.counts["refused"] += 1
             # Without the fence, two transfers can write the same orders at once. The database then rolls one back.
             is_deadlock = self.may_deadlock and "deadlock" in instance.end_of_log().lower()
-            assert has_lost_lock(status, text) or is_deadlock, f"{payment}: {status} {text}\n{instance.end_of_log()}"
-        raise AssertionError(f"{payment} is always refused: {text}")
+            assert status == REFUSED or is_deadlock, f"{payment}: {status} {text}\n{instance.end_of_log()}"
+        return None
 
     def maybe_pause(self, _message):
         """A message doesn't tell its order, so the leases of all orders that the instance works on end."""
@@ -173,5 +199,5 @@ class Bank:
         time.sleep(seconds)
 
     def summary(self, wrong):
-        counts = f"{len(self.payments)} payments, {self.counts['pauses']} pauses, {self.counts['refused']} refused"
-        return f"{counts}, {len(wrong)} of {len(self.orders)} orders wrong"
+        counts = ", ".join(f"{self.counts[name]} {name}" for name in ("pauses", "refused", "booked", "given up"))
+        return f"{len(self.payments)} payments, {counts}, {len(wrong)} of {len(self.orders)} orders wrong"

@@ -3,9 +3,9 @@
   sources     the guard's migration is what `fencegate guard` prints. Counts the lines that the fence has changed
   pages       the migrations and the pages without a lock work through the gate
   mistakes    a write without its lock, or to another order, fails with a clear error
-  steps       a worker loses its lock before each message of each route
-  bank        payments with random pauses: none is lost or doubled
-  unfenced    the same payments with plain locks: some are lost
+  steps       a worker loses its lock before each message of each route, also after its commit
+  bank        payments with random pauses and the guide's retries: none is lost or doubled
+  unfenced    up to 1,000 such payments with plain locks: some are lost
   deny        a service works under `missing: deny`. In Spring, a transaction's timeout works with each driver
   bench       the rate with library and guard, against a recipe by hand. It runs only if you name it
 """

@@ -13,18 +13,18 @@ from . import ledger
 from .ledger import Receipt
 from .models import Order
 
-locks = Fences(RedisLocks(Redis.from_url(settings.REDIS_URL), timeout=30))
+locks = Fences(RedisLocks(Redis.from_url(settings.REDIS_URL), timeout=30, renew=True), share=False)
 executor = ThreadPoolExecutor(4)
 
 
 def pay(pk: int, amount: int) -> Receipt:
-    with locks.hold(f"order/{pk}"):
+    with locks.transaction(f"order/{pk}"):
         return ledger.add(pk, amount)
 
 
 def settle(pk: int, total: int) -> Receipt:
     """Pays or refunds the difference to the total. `pay` takes the same lock again."""
-    with locks.hold(f"order/{pk}"):
+    with locks.transaction(f"order/{pk}"):
         return pay(pk, total - get_object_or_404(Order, pk=pk).paid)
 
 
@@ -37,9 +37,11 @@ def charge(pk: int, amount: int) -> Receipt:
         return ledger.add(pk, amount)
 
     with locks.hold(f"order/{pk}"):
-        return executor.submit(locks.carry(task)).result()
+        receipt = executor.submit(locks.carry(task)).result()
+        ledger.announce(pk)
+        return receipt
 
 
 def transfer(source: int, pk: int, amount: int) -> Receipt:
-    with locks.hold(f"order/{source}", f"order/{pk}"):
+    with locks.transaction(f"order/{source}", f"order/{pk}"):
         return ledger.move(source, pk, amount)

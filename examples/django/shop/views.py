@@ -2,11 +2,13 @@ from django.core.exceptions import BadRequest
 from django.http import HttpRequest, JsonResponse
 from django.shortcuts import get_object_or_404
 from django.views import View
-from fencegate import FencedError, LockNotTakenError
+from fencegate import AlreadyCommittedError, FencedError, LockNotTakenError, Reason
 
 from . import payments
 from .ledger import Receipt
 from .models import Order
+
+TRY_AGAIN = {Reason.STALE_TOKEN, Reason.DRAINING, Reason.STORE_UNAVAILABLE, Reason.NOT_OWNER, Reason.OVERLOADED, Reason.UPSTREAM_UNREACHABLE}
 
 
 class Orders(View):
@@ -22,7 +24,11 @@ class Payment(View):
     def post(self, request: HttpRequest, pk: int) -> JsonResponse:
         try:
             return JsonResponse(self.book(pk))
+        except AlreadyCommittedError:
+            return JsonResponse({"detail": "The payment is booked. Don't send it again."}, status=202)
         except (FencedError, LockNotTakenError) as refusal:
+            if isinstance(refusal, FencedError) and refusal.reason not in TRY_AGAIN:
+                raise
             return JsonResponse({"detail": str(refusal)}, status=409)
 
     def book(self, pk: int) -> Receipt:

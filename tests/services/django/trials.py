@@ -12,18 +12,18 @@ def no_lock(pk, _other):
 
 
 def after_lock(pk, _other):
-    with locks.hold(f"order/{pk}"):
+    with locks.transaction(f"order/{pk}"):
         ledger.add(pk, 0)
     return ledger.add(pk, 1)
 
 
 def no_carry(pk, _other):
-    with locks.hold(f"order/{pk}"):
+    with locks.transaction(f"order/{pk}"):
         return executor.submit(ledger.add, pk, 1).result()
 
 
 def other_order(pk, other):
-    with locks.hold(f"order/{pk}"):
+    with locks.transaction(f"order/{pk}"):
         return ledger.move(pk, other, 1)
 
 

@@ -24,7 +24,7 @@ record Trials(Fences locks, Ledger ledger, Queries queries) {
 
     @PostMapping("/after-lock")
     Receipt afterLock(@PathVariable long id) {
-        locks.with("order/" + id, () -> ledger.add(id, 0));
+        locks.transaction("order/" + id, () -> ledger.add(id, 0));
         return ledger.add(id, 1);
     }
 
@@ -35,7 +35,7 @@ record Trials(Fences locks, Ledger ledger, Queries queries) {
 
     @PostMapping("/other-order")
     Receipt otherOrder(@PathVariable long id, long other) {
-        return locks.with("order/" + id, () -> ledger.move(id, other, 1));
+        return locks.transaction("order/" + id, () -> ledger.move(id, other, 1));
     }
 
     @PostMapping("/timed")

@@ -2,6 +2,7 @@ package shop;
 
 import org.springframework.stereotype.Service;
 import org.springframework.transaction.annotation.Transactional;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
 
 /** The transactions. Each reads an order and writes it back, so the caller must hold the order's lock. */
 @Service
@@ -22,6 +23,7 @@ class Ledger {
     }
 
     public Receipt move(long source, long id, long amount) {
+        TransactionSynchronizationManager.registerSynchronization(new Announcer(orders, id));
         add(source, -amount);
         return add(id, amount);
     }

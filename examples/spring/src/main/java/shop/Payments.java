@@ -23,21 +23,25 @@ class Payments {
     }
 
     Receipt pay(long id, long amount) {
-        return locks.with("order/" + id, () -> ledger.add(id, amount));
+        return locks.transaction("order/" + id, () -> ledger.add(id, amount));
     }
 
     /** Pays or refunds the difference to the total. {@link #pay} takes the same lock again. */
     Receipt settle(long id, long total) {
-        return locks.with("order/" + id, () -> pay(id, total - orders.require(id).getPaid()));
+        return locks.transaction("order/" + id, () -> pay(id, total - orders.require(id).getPaid()));
     }
 
     /** Another thread writes, while this thread holds the lock. */
     Receipt charge(long id, long amount) {
         Callable<Receipt> task = () -> ledger.add(id, amount);
-        return locks.with("order/" + id, () -> executor.submitCompletable(locks.carry(task)).join());
+        return locks.with("order/" + id, () -> {
+            var receipt = executor.submitCompletable(locks.carry(task)).join();
+            new Announcer(orders, id).announce();
+            return receipt;
+        });
     }
 
     Receipt transfer(long source, long id, long amount) {
-        return locks.with(List.of("order/" + source, "order/" + id), () -> ledger.move(source, id, amount));
+        return locks.transaction(List.of("order/" + source, "order/" + id), () -> ledger.move(source, id, amount));
     }
 }

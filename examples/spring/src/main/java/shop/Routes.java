@@ -1,5 +1,6 @@
 package shop;
 
+import io.fencegate.AlreadyCommittedException;
 import io.fencegate.FencedException;
 import io.fencegate.LockUnavailableException;
 import java.util.List;
@@ -55,8 +56,21 @@ class Routes {
         return payments.transfer(source, id, amount);
     }
 
-    @ExceptionHandler({FencedException.class, LockUnavailableException.class})
-    ProblemDetail refused(RuntimeException refusal) {
+    @ExceptionHandler(AlreadyCommittedException.class)
+    ProblemDetail booked() {
+        return ProblemDetail.forStatusAndDetail(HttpStatus.ACCEPTED, "The payment is booked. Don't send it again.");
+    }
+
+    @ExceptionHandler
+    ProblemDetail refused(FencedException refusal) {
+        return switch (refusal.reason()) {
+            case STALE_TOKEN, UNAVAILABLE -> tryAgain(refusal);
+            default -> throw refusal;
+        };
+    }
+
+    @ExceptionHandler(LockUnavailableException.class)
+    ProblemDetail tryAgain(RuntimeException refusal) {
         return ProblemDetail.forStatusAndDetail(HttpStatus.CONFLICT, refusal.getMessage());
     }
 }
