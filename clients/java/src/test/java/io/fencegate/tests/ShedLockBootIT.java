@@ -45,8 +45,10 @@ import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
 import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import org.junit.jupiter.api.Test;
 import org.springframework.boot.autoconfigure.ImportAutoConfiguration;
+import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
@@ -104,9 +106,11 @@ class ShedLockBootIT {
         ShedLockTable.create(sql, "shedlock", "name", "lock_until", "locked_at", "locked_by");
         LockProvider provider = keptAlive(new FencedJdbcLockProvider(h2, ShedLockTable::withDbTime));
         assertMisuse("set fencegate.test-mode", () -> await(provider, "on-h2"));
-        try (var context = new AnnotationConfigApplicationContext()) {
-            context.registerBean(LockProvider.class, () -> provider);
-            start(context, true);
+        // As in a test's slice, there is no auto-configuration.
+        var slice = new SpringApplicationBuilder(Billing.class).properties("fencegate.test-mode=true", "spring.main.banner-mode=off")
+            .initializers((GenericApplicationContext context) -> context.registerBean(LockProvider.class, () -> provider));
+        try (var context = slice.run()) {
+            assertSame(provider, context.getBean(LockProvider.class));
             new TransactionTemplate(new DataSourceTransactionManager(h2)).executeWithoutResult(status -> {
                 run(provider, "on-h2", () -> assertTrue(isBusy(provider, "on-h2")));
                 status.setRollbackOnly();

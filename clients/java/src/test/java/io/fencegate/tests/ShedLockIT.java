@@ -168,12 +168,19 @@ class ShedLockIT {
                 renewals.add(renewal);
                 return super.scheduleAtFixedRate(renewal, delay, period, unit);
             }
+
+            /** Newer versions schedule each renewal by itself. */
+            @Override
+            public ScheduledFuture<?> schedule(Runnable renewal, long delay, TimeUnit unit) {
+                renewals.add(renewal);
+                return super.schedule(renewal, delay, unit);
+            }
         };
         try {
             run(new KeepAliveLockProvider(table.fenced(), timer), task, () -> {
                 for (int round = 0; round < 2; round++) {
                     db.direct.update("UPDATE shedlock SET lock_until = locked_at + INTERVAL '30' MINUTE WHERE name = ?", task);
-                    elsewhere(callable(renewals.get(0)));
+                    elsewhere(callable(renewals.get(renewals.size() - 1)));
                     assertEquals(1, table.leaseMinutes(task) / 60);
                 }
             });
