@@ -13,10 +13,6 @@ final class SpringState {
     private SpringState() {
     }
 
-    static boolean isActive() {
-        return TransactionSynchronizationManager.isActualTransactionActive();
-    }
-
     /** Also true for a transaction that has no connection yet. */
     static boolean isOpen() {
         return isActive() && !hasEnded();
@@ -30,6 +26,10 @@ final class SpringState {
     static Connection connectionOf(DataSource source) {
         return isOpen() && TransactionSynchronizationManager.getResource(source) instanceof ConnectionHolder holder
             && holder.getConnectionHandle() != null ? holder.getConnection() : null;
+    }
+
+    private static boolean isActive() {
+        return TransactionSynchronizationManager.isActualTransactionActive();
     }
 
     private static boolean hasEnded() {

@@ -181,7 +181,7 @@ final class SqlTransaction extends Transaction {
         if (!isOpen()) {
             markOpen();
             // In a pool with autocommit off, Spring begins without a word to the connection.
-            deliberate = !completed && Frameworks.SPRING_TX && SpringState.isActive();
+            deliberate = Frameworks.isInSpringTransaction();
         }
     }
 

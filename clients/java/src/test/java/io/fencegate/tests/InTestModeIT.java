@@ -40,6 +40,10 @@ class InTestModeIT {
                 fences.with(name(order), () -> fences.with("other", () -> Database.pay(sql, order, 1000)));
                 test.setRollbackOnly();
             });
+            TransactionTemplate reading = new TransactionTemplate(new DataSourceTransactionManager(sql.getDataSource()));
+            reading.setReadOnly(true);
+            reading.executeWithoutResult(status ->
+                assertEquals(0, sql.queryForObject("SELECT paid FROM orders WHERE id = ?", Integer.class, order)));
             Database.pay(sql, order, 1);
             fences.with(name(order), () -> Database.pay(sql, order, 10));
             fences.transaction(name(order), pool, connection ->

@@ -19,6 +19,7 @@ import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.FieldSource;
 import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
+import org.springframework.context.ApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.transaction.PlatformTransactionManager;
@@ -37,15 +38,20 @@ record Service(
             Stream.of(Form.values()).map(form -> withJpa(form, db)).forEach(ALL::add);
             Service jpa = withJpa(Form.WITH, db);
             ALL.add(new Service("JPA, unknown to Fences", Form.WITH, db, REDISSON, FENCES, jpa.manager, jpa.sql));
+            var manual = Shop.start(db, "--spring.datasource.hikari.auto-commit=false", "--spring.datasource.hikari.minimum-idle=0");
+            Stream.of(Form.values()).map(form -> of(manual, "JPA with autocommit false", form, db)).forEach(ALL::add);
             addJdbc(db, true);
             addJdbc(db, false);
         }
     }
 
     static Service withJpa(Form form, Database db) {
-        var shop = Shop.on(db);
+        return of(Shop.on(db), "JPA", form, db);
+    }
+
+    static Service of(ApplicationContext shop, String kind, Form form, Database db) {
         var manager = shop.getBean(PlatformTransactionManager.class);
-        return new Service("JPA", form, db, REDISSON, shop.getBean(Fences.class), manager, shop.getBean(JdbcTemplate.class));
+        return new Service(kind, form, db, REDISSON, shop.getBean(Fences.class), manager, shop.getBean(JdbcTemplate.class));
     }
 
     static void afterCommit(Runnable hook) {

@@ -24,7 +24,11 @@ class Shop {
     private static final Map<Database, ConfigurableApplicationContext> RUNNING = new HashMap<>();
 
     static ConfigurableApplicationContext on(Database db) {
-        return RUNNING.computeIfAbsent(db, same -> new SpringApplicationBuilder(Shop.class).registerShutdownHook(false).properties(
+        return RUNNING.computeIfAbsent(db, Shop::start);
+    }
+
+    static ConfigurableApplicationContext start(Database db, String... arguments) {
+        return new SpringApplicationBuilder(Shop.class).registerShutdownHook(false).properties(
             "spring.main.banner-mode=off",
             "logging.level.root=error",
             "spring.datasource.url=" + db.url(port(db.server + "_gate")),
@@ -38,7 +42,7 @@ class Shop {
             "spring.data.redis.host=127.0.0.1",
             "spring.data.redis.port=" + port("redis_readme"),
             "fencegate.lease=1h",
-            "fencegate.redis-connection-factories=redisConnectionFactory").run());
+            "fencegate.redis-connection-factories=redisConnectionFactory").run(arguments);
     }
 
     @Bean(destroyMethod = "")
