@@ -4,4 +4,5 @@ from django.db import connection
 
 from ..guards import mysql, postgresql
 
-Migration = {"postgresql": postgresql.Migration, "mysql": mysql.Migration}[connection.vendor]
+# On SQLite, as in tests, both do nothing.
+Migration = mysql.Migration if connection.vendor == "mysql" else postgresql.Migration

@@ -9,8 +9,9 @@ GUARD_OFF = {"postgresql": "SET LOCAL fencing.guard = 'off'", "mysql": "SET @fen
 
 
 def to_cents(apps: Apps, editor: BaseDatabaseSchemaEditor) -> None:
-    with editor.connection.cursor() as cursor:
-        cursor.execute(GUARD_OFF[editor.connection.vendor])
+    if editor.connection.vendor != "sqlite":
+        with editor.connection.cursor() as cursor:
+            cursor.execute(GUARD_OFF[editor.connection.vendor])
     apps.get_model("shop", "Order").objects.update(paid=F("paid") * 100)
 
 
