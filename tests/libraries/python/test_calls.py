@@ -12,6 +12,7 @@ from pathlib import Path
 import fencegate
 import pytest
 from fencegate import (
+    AlreadyCommittedError,
     CommitUnknownError,
     FencedError,
     Fences,
@@ -189,6 +190,26 @@ async def test_without_sharing_only_a_carried_task_joins_the_call(locks):
         with pytest.raises(LockNotTakenError):
             await asyncio.create_task(enter(fences))
     assert locks.taken == ["a"]
+
+
+async def test_inner_call_that_is_still_running_forbids_another_try(fences, locks):
+    go = asyncio.Event()
+
+    async def slow():
+        async with fences.hold("b"):
+            await go.wait()
+
+    locks.held.add("a")
+    with pytest.raises(AlreadyCommittedError):
+        async with fences.hold("batch"):
+            task = asyncio.create_task(slow())
+            await asyncio.gather(task, enter(fences))
+    go.set()
+    await task
+    with pytest.raises(LockNotTakenError):
+        async with fences.hold("batch"):
+            await asyncio.gather(slow())
+            await asyncio.gather(enter(fences))
 
 
 async def enter(fences):

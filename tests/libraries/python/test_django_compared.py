@@ -10,7 +10,7 @@ import pytest
 from asgiref.sync import async_to_sync
 from comparison import once, retry
 from django.db import connections, transaction
-from django.db.models import signals
+from django.db.models import F, signals
 from django.db.transaction import TransactionManagementError, atomic
 from django.test.utils import CaptureQueriesContext
 from django_project import orders, pay, run
@@ -237,3 +237,25 @@ def test_each_kind_of_commit_counts(fences, store, row, db, sql):
         run(db, sql.format(id=row.id))
         row.take_over()
         run(f"{store}-deny", row.select)
+
+
+@only_postgres
+def test_automatic_times_and_new_rows_need_no_refresh(world, lock, db, row):
+    world.sql("postgres", "CREATE TABLE IF NOT EXISTS bank_note (id serial, views int, created timestamptz, modified timestamptz, seen timestamptz)")
+    notes = orders(db, "Note")
+    old = notes.create()
+    new = notes.model()
+    with lock(row.name, db):
+        old.views = F("views") + 1
+        old.save(update_fields=["views", "seen"])
+        notes.bulk_create([new])
+        new.views += 1
+        new.save()
+    assert notes.filter(id__in=[old.id, new.id], views=1).count() == 2
+
+
+@only_postgres
+def test_any_error_after_a_commit_tells_of_it(fences, row):
+    with pytest.raises(ZeroDivisionError, match="may have committed"), fences.transaction(row.name, using="postgres-deny"):
+        pay("postgres-deny", row)
+        transaction.on_commit(lambda: 1 / 0, "postgres-deny")

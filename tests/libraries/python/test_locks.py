@@ -2,6 +2,9 @@
 
 import asyncio
 import itertools
+import multiprocessing
+import os
+import queue
 import subprocess
 import sys
 import time
@@ -13,6 +16,7 @@ import servers
 from fencegate import Fences, LockNotTakenError
 from fencegate.kazoo import KazooLocks
 from fencegate.redis import RedisLocks
+from fencegate.redis._renewals import Renewals
 from kazoo.client import KazooClient
 from programs import IS_LONG, PROGRAMS
 from redis.backoff import NoBackoff
@@ -155,3 +159,20 @@ async def test_lease_is_renewed_but_never_that_of_another_holder(world, row, kin
         world.redis.set(row.name, "another holder")
         await asyncio.sleep(0.6)
     assert (world.redis.get(row.name), world.redis.ttl(row.name)) == (b"another holder", -1)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork")
+def test_child_of_a_fork_renews_only_its_own_leases():
+    renewed = queue.SimpleQueue()
+    renewals = Renewals(lambda name, _: renewed.put((os.getpid(), name)), 0.01)
+
+    def child():
+        with renewals.keeping("child", "holder"):
+            own = (name for pid, name in iter(lambda: renewed.get(timeout=60), None) if pid == os.getpid())
+            assert list(itertools.islice(own, 3)) == ["child"] * 3
+
+    with renewals.keeping("parent", "holder"):
+        process = multiprocessing.get_context("fork").Process(target=child)
+        process.start()
+        process.join()
+    assert process.exitcode == 0

@@ -44,6 +44,13 @@ def test_test_mode_is_explicit_and_says_so(value, answer):
     assert answer in ended.stderr
 
 
+def test_test_mode_behind_a_gate_names_its_cure(world):
+    database = {"ENGINE": "django.db.backends.postgresql", "NAME": "shop", "USER": "app", "PASSWORD": "secret"}
+    database |= {"HOST": "127.0.0.1", "PORT": world.port["postgres", "pass"]}
+    environment = {"DATABASE": json.dumps(database), "TEST_MODE": "true", "DJANGO_SETTINGS_MODULE": "settings"}
+    assert "directly" in python("-m", "django", "showmigrations", cwd=HERE / "application", **environment).stderr
+
+
 @pytest.mark.parametrize(
     "code",
     [

@@ -256,3 +256,27 @@ def test_transaction_refuses_what_it_cannot_keep(fences, engines, row):
     with pytest.raises(TypeError, match="session or connection"):
         fences.transaction(row.name, using=engines["pass"])
     assert row.paid == 0
+
+
+def test_object_that_the_work_has_refreshed_keeps_its_values(lock, engines, row):
+    with Session(engines[lock.way]) as session, lock(row.name, session):
+        order = session.get(Order, row.id)
+        order.paid += 1
+        session.commit()
+        session.refresh(order)
+    assert order.paid == 1
+
+
+@only_psycopg
+@pytest.mark.parametrize("options", [{"schema_translate_map": {None: "tenant"}}, {"isolation_level": "SERIALIZABLE"}])
+def test_options_of_a_transaction_are_not_dropped(fences, engines, row, options):
+    with Session(engines["pass"]) as session:
+        session.connection(execution_options=options)
+        with pytest.raises(UsageError, match="inside a transaction"), fences.transaction(row.name, using=session):
+            pass
+
+
+@only_psycopg
+def test_session_of_a_transaction_does_not_run_without_its_token(fences, engines, row):
+    with Session(engines["pass"]) as session, pytest.raises(UsageError, match="carry"), fences.transaction(row.name, using=session):
+        contextvars.Context().run(session.get, Order, row.id)

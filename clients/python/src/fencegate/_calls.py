@@ -21,7 +21,7 @@ class Commit:
     calls: list["Call"]
 
     def withdraw(self) -> None:
-        """The store's answer proves that nothing was written."""
+        """It is now certain that this commit writes nothing."""
         with _counting:
             for call in self.calls:
                 call.commits -= 1
@@ -66,8 +66,8 @@ class Call:
         if not (self.commits and isinstance(error, Exception) and allows_retry(error)):
             return None
         return AlreadyCommittedError(
-            "a step was refused or didn't get its lock, after an earlier step of this call had committed. "
-            "That commit stays, so don't repeat the whole call"
+            "a step was refused or didn't get its lock, and another step of this call may have committed a write. "
+            "Don't repeat the call. Read in a new call to see what is left to do"
         )
 
 

@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections.abc import Iterator
-from contextlib import AsyncExitStack, ExitStack, contextmanager
+from contextlib import AsyncExitStack, ExitStack, contextmanager, suppress
 from enum import Enum, auto
 from threading import Lock
 from weakref import ref
@@ -52,6 +52,7 @@ class Hold:
             stack.callback(self._give_turns)
             while not self._try_turns():
                 time.sleep(_TURN_PAUSE_SECONDS)
+            stack.enter_context(self._beside_outer_call())
             for store in self._stores():
                 store.check()
             tokens = {}
@@ -66,6 +67,7 @@ class Hold:
             stack.callback(self._give_turns)
             while not self._try_turns():
                 await asyncio.sleep(_TURN_PAUSE_SECONDS)
+            stack.enter_context(self._beside_outer_call())
             for store in self._stores():
                 await store.check_async()
             tokens = {}
@@ -130,6 +132,18 @@ class Hold:
             return None
         shares_context = block.is_shared and self._sharing is Sharing.WITH_CONTEXT
         return block if shares_context or isinstance(open_block(), Carried) else None
+
+    @contextmanager
+    def _beside_outer_call(self) -> Iterator[None]:
+        """A call in another task counts as a commit in flight, because it goes on if the outer call fails."""
+        outer = holding_block()
+        is_beside = outer is not None and self._new_names and outer.runner() is not current_runner()
+        commit = outer.call.count_commit() if outer and is_beside else None
+        try:
+            yield
+        finally:
+            if commit:
+                commit.withdraw()
 
     def _give_turns(self) -> None:
         while self._turns:
@@ -200,6 +214,11 @@ class _Outcome:
             self._call.check()
         if committed := self._call.instead_of(error):
             raise committed from error
+        if self._call.commits and isinstance(error, Exception) and _COMMITTED_NOTE not in getattr(error, "__notes__", ()):
+            # A frozen dataclass takes no note.
+            with suppress(AttributeError):
+                error.add_note(_COMMITTED_NOTE)
 
 
 _TURN_PAUSE_SECONDS = 0.005
+_COMMITTED_NOTE = "fencegate: this call may have committed a write before this error"

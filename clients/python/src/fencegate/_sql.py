@@ -184,9 +184,15 @@ def committing(call: Call, may_write: bool) -> Iterator[None]:
 
 def turn_guard_off(connection: Any, server: str) -> None:
     """For a new connection in test mode."""
-    if server in ("postgresql", "mysql", "mariadb"):
+    if server not in ("postgresql", "mysql", "mariadb"):
+        return
+    try:
         _execute(connection, _wire.POSTGRES_GUARD_OFF_FOR_SESSION if server == "postgresql" else _wire.MYSQL_GUARD_OFF)
-        connection.commit()
+    except Exception as error:
+        if _wire.sql_refusal(error):
+            raise UsageError("the test mode doesn't work behind a gate. Connect your tests directly to the database") from error
+        raise
+    connection.commit()
 
 
 def left_open() -> UsageError:

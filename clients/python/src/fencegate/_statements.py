@@ -76,8 +76,9 @@ _FUNCTIONS = """
     extract first_value floor format generate_series greatest group_concat if ifnull json_agg json_array json_arrayagg
     json_build_object json_contains json_extract json_object json_unquote json_value jsonb_agg jsonb_build_object lag
     last_insert_id last_value lead least left length lower lpad ltrim match max md5 min mod month now nullif numeric
-    pg_sleep position power rand random rank replace right round row_number row_to_json rpad rtrim sleep sqrt
-    statement_timestamp string_agg substr substring sum timestamp timestampdiff to_char to_json to_jsonb to_timestamp
-    trim unix_timestamp unnest upper utc_timestamp varchar version year
+    pg_sleep plainto_tsquery position power rand random rank replace right round row_number row_to_json rpad rtrim sleep sqrt
+    statement_timestamp stddev stddev_pop stddev_samp string_agg substr substring sum timestamp timestampdiff to_char
+    to_json to_jsonb to_timestamp to_tsquery to_tsvector trim ts_rank unix_timestamp unnest upper utc_timestamp var_pop
+    var_samp varchar version websearch_to_tsquery year
 """
 _HARMLESS = frozenset((_KEYWORDS + _FUNCTIONS).split())

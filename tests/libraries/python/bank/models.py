@@ -1,5 +1,6 @@
 from django.db import models
 from model_utils import FieldTracker
+from model_utils.models import TimeStampedModel
 
 
 class Order(models.Model):
@@ -18,3 +19,8 @@ class TrackedOrder(models.Model):
     class Meta:
         db_table = "orders"
         managed = False
+
+
+class Note(TimeStampedModel):
+    views = models.IntegerField(default=0)
+    seen = models.DateTimeField(auto_now=True)

@@ -5,7 +5,7 @@ from contextlib import aclosing, closing, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any
 
-from django.db.models import Model, QuerySet
+from django.db.models import DateField, Model, QuerySet
 from django.db.models.base import ModelState
 from django.db.models.query import RawQuerySet
 
@@ -21,6 +21,7 @@ def watch_instances() -> None:
     wrap(Model, "__init__", _create)
     wrap(Model, "refresh_from_db", _refresh)
     wrap(Model, "save_base", _save)
+    wrap(QuerySet, "bulk_create", _bulk_create)
     wrap(QuerySet, "bulk_update", _bulk_update)
     wrap(QuerySet, "iterator", _iterator)
     wrap(RawQuerySet, "iterator", _iterator)
@@ -44,6 +45,15 @@ def _save(save: Method, instance: Model, /, *args: Any, **kwargs: Any) -> Any:
     if (call := current_call()) and kwargs.get("using") not in unfenced:
         _require_fresh(call, instance, kwargs.get("update_fields"))
     return save(instance, *args, **kwargs)
+
+
+def _bulk_create(create: Method, /, *args: Any, **kwargs: Any) -> Any:
+    instances = create(*args, **kwargs)
+    # After a conflict, the row can have other values than its instance.
+    if current_call() and not (kwargs.get("ignore_conflicts") or kwargs.get("update_conflicts")):
+        for instance in instances:
+            _note_loaded(instance._state)
+    return instances
 
 
 def _bulk_update(update: Method, rows: Any, objs: Iterable[Model], fields: Collection[str], *args: Any, **kwargs: Any) -> Any:
@@ -114,11 +124,18 @@ def _require_fresh(call: Call, instance: Model, written: Collection[str] | None)
         names = {field.name, field.attname}
         is_written = not field.primary_key and (written is None or not names.isdisjoint(written))
         is_expression = hasattr(vars(instance).get(field.attname), "resolve_expression")
-        if is_written and not is_expression and names.isdisjoint(fresh):
+        if is_written and not is_expression and not _is_set_at_save(field) and names.isdisjoint(fresh):
             raise UsageError(
                 f"{instance._meta.label}.{field.name} was loaded before the lock, so it could overwrite a newer value. "
                 "Call refresh_from_db() under the lock before you change the instance"
             )
+
+
+def _is_set_at_save(field: object) -> bool:
+    """A time with `auto_now`, or one whose own class sets it, as in django-model-utils."""
+    if not isinstance(field, DateField) or field.editable:
+        return False
+    return field.auto_now or type(field).pre_save.__module__ != DateField.__module__
 
 
 _ATTRIBUTE = "fencegate_loaded_with"

@@ -5,7 +5,6 @@ import functools
 import itertools
 import math
 import secrets
-import threading
 import time
 from collections.abc import AsyncIterator, Iterator
 from contextlib import (
@@ -20,10 +19,10 @@ from typing import Any
 import redis
 import redis.asyncio
 from redis.crc import key_slot
-from redis.exceptions import RedisClusterException
 
 from .._errors import timed_out
 from .._locks import finish, log, releasing
+from ._renewals import Renewals
 
 
 class RedisLocks:
@@ -43,13 +42,13 @@ class RedisLocks:
             raise ValueError(f"timeout must be the lease in seconds, above 0, not {timeout!r}")
         self._lease_ms = math.ceil(timeout * 1000)
         self._renews = renew
-        self._renewal_pause = timeout / 3
         self._is_async = isinstance(client, (redis.asyncio.Redis, redis.asyncio.RedisCluster))
         self._is_cluster = isinstance(client, (redis.RedisCluster, redis.asyncio.RedisCluster))
         scripts: Any = client
         self._take = scripts.register_script(_TAKE)
-        self._renew = scripts.register_script(_RENEW)
         self._release = scripts.register_script(_RELEASE)
+        extend = scripts.register_script(_RENEW)
+        self._renewals = Renewals(lambda name, holder: extend([name], [holder, self._lease_ms]), timeout / 3)
 
     def __call__(self, name: str, wait: float, /) -> AbstractContextManager[int] | AbstractAsyncContextManager[int]:
         lock = self._lock_async if self._is_async else self._lock
@@ -62,7 +61,7 @@ class RedisLocks:
         try:
             while not (token := self._take([name, counter], [holder, self._lease_ms])):
                 time.sleep(next(pauses))
-            with self._renewing(name, holder) if self._renews else nullcontext():
+            with self._renewals.keeping(name, holder) if self._renews else nullcontext():
                 yield int(token)
         finally:
             with releasing(name):
@@ -75,50 +74,12 @@ class RedisLocks:
         try:
             while not (token := await finish(self._take([name, counter], [holder, self._lease_ms]))):
                 await asyncio.sleep(next(pauses))
-            with self._renewing_async(name, holder) if self._renews else nullcontext():
+            with self._renewals.keeping_async(name, holder) if self._renews else nullcontext():
                 yield int(token)
         finally:
             with releasing(name):
                 if not await finish(self._release([name], [holder])) and token:
                     log.warning(_EXPIRED, name)
-
-    @contextmanager
-    def _renewing(self, name: str, holder: str) -> Iterator[None]:
-        def renew() -> None:
-            while not work_ended.wait(self._renewal_pause):
-                with _one_renewal(name):
-                    if not self._renew([name], [holder, self._lease_ms]):
-                        return
-
-        work_ended = threading.Event()
-        try:
-            threading.Thread(target=renew, name="fencegate-renewal", daemon=True).start()
-            yield
-        finally:
-            work_ended.set()
-
-    @contextmanager
-    def _renewing_async(self, name: str, holder: str) -> Iterator[None]:
-        async def renew() -> None:
-            while True:
-                await asyncio.sleep(self._renewal_pause)
-                with _one_renewal(name):
-                    if not await self._renew([name], [holder, self._lease_ms]):
-                        return
-
-        task = asyncio.create_task(renew(), name="fencegate-renewal")
-        try:
-            yield
-        finally:
-            task.cancel()
-
-
-@contextmanager
-def _one_renewal(name: str) -> Iterator[None]:
-    try:
-        yield
-    except (redis.RedisError, RedisClusterException, OSError):
-        log.warning("the lease of the lock %r was not renewed. The library will try again", name, exc_info=True)
 
 
 def _pauses(name: str, wait: float) -> Iterator[float]:

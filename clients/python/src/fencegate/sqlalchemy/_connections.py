@@ -70,8 +70,10 @@ def require_engine() -> None:
 
 def require_transactions(connection: Connection) -> None:
     """`Fences.transaction` promises a transaction with the tokens."""
-    if current_call() is None:
+    if _test_mode.is_on:
         return
+    if current_call() is None:
+        raise UsageError("this thread doesn't have the token of the session's call. Take the lock here, or use fences.carry")
     if not is_attached(connection):
         raise UsageError(_NOT_ATTACHED)
     if _is_autocommit(connection):

@@ -69,11 +69,11 @@ class SQLAlchemyDatabase(Database):
         target = self._target
         if isinstance(target, Session) and not target.autobegin:
             target.begin()
+        commits = _sessions.commits_of(target) if isinstance(target, Session) else 0
         _connections.managed.add(target)
         try:
             yield
-            if target.get_transaction() is not None:
-                target.commit()
+            self._commit(commits)
         except BaseException:
             self._roll_back()
             raise
@@ -90,6 +90,16 @@ class SQLAlchemyDatabase(Database):
         finally:
             if self._target.get_nested_transaction() is savepoint:
                 savepoint.rollback()
+
+    def _commit(self, earlier_commits: int) -> None:
+        target = self._target
+        if target.get_transaction() is None:
+            return
+        if isinstance(target, Session) and _sessions.commits_of(target) > earlier_commits:
+            # Work that commits by itself expects no further commit, and may have refreshed its result.
+            _sessions.commit_and_keep_values(target)
+        else:
+            target.commit()
 
     def _roll_back(self) -> None:
         if isinstance(self._target, Session):

@@ -35,6 +35,7 @@ class _History:
     """All that the session has cached was loaded after these tokens were drawn."""
     begun_in: Call | None = None
     has_attached_engine: bool = False
+    commits: int = 0
     connections: WeakSet[Connection] = field(default_factory=WeakSet)
     """Those of its latest transaction."""
     queried_with: WeakKeyDictionary[object, Tokens] = field(default_factory=WeakKeyDictionary)
@@ -44,6 +45,7 @@ class _History:
 def install() -> None:
     event.listen(Session, "after_transaction_create", _on_transaction)
     event.listen(Session, "after_begin", _on_connection)
+    event.listen(Session, "after_commit", _on_commit)
     event.listen(Session, "before_flush", _on_use)
     event.listen(Session, "detached_to_persistent", _on_detached_added, raw=True)
     event.listen(Engine, "before_cursor_execute", _on_statement)
@@ -82,6 +84,10 @@ def connections_of(session: Session) -> list[Connection]:
     return list(_histories[session].connections) if session.in_transaction() else []
 
 
+def commits_of(session: Session) -> int:
+    return _histories[session].commits
+
+
 def has_changed_objects(session: Session) -> bool:
     """`dirty` also has the objects that were assigned their own values."""
     return any(map(session.is_modified, session.dirty))
@@ -115,6 +121,10 @@ def commit_reads(session: Session) -> None:
     # A flush would run `before_update` listeners for the objects that were assigned their own values.
     for each in session.dirty:
         session.expire(each)
+    commit_and_keep_values(session)
+
+
+def commit_and_keep_values(session: Session) -> None:
     expire_on_commit = session.expire_on_commit
     session.expire_on_commit = False
     try:
@@ -161,7 +171,15 @@ def _on_connection(session: Session, transaction: SessionTransaction, connection
     history.has_attached_engine = True
     _owners[connection] = ref(session)
     if session.bind is not connection and (begun := _connections.transaction_of(connection)):
-        begun.began_by_itself = not has_explicit_transaction(session)
+        # The options of `Session.connection`, such as a tenant's schema, would end with the transaction.
+        usual_options = {**connection.engine.get_execution_options(), **getattr(session, "execution_options", {})}
+        has_own_options = any(usual_options.get(key) != value for key, value in connection.get_execution_options().items())
+        begun.began_by_itself = not (has_own_options or has_explicit_transaction(session))
+
+
+def _on_commit(session: Session) -> None:
+    if session in _connections.managed and not session.in_nested_transaction():
+        _histories[session].commits += 1
 
 
 def _session_of(connection: Connection) -> Session | None:
