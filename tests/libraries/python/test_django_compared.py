@@ -3,13 +3,13 @@
 import contextvars
 import time
 from concurrent.futures import ThreadPoolExecutor, wait
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from unittest import mock
 
 import pytest
 from asgiref.sync import async_to_sync
 from comparison import once, retry
-from django.db import connections, transaction
+from django.db import IntegrityError, connections, transaction
 from django.db.models import F, signals
 from django.db.transaction import TransactionManagementError, atomic
 from django.test.utils import CaptureQueriesContext
@@ -259,3 +259,17 @@ def test_any_error_after_a_commit_tells_of_it(fences, row):
     with pytest.raises(ZeroDivisionError, match="may have committed"), fences.transaction(row.name, using="postgres-deny"):
         pay("postgres-deny", row)
         transaction.on_commit(lambda: 1 / 0, "postgres-deny")
+
+
+def test_transaction_that_loses_its_write_to_a_caught_error_fails(fences, store, row):
+    def work(savepoint):
+        with fences.transaction(row.name, using=db):
+            pay(db, row)
+            with suppress(IntegrityError), savepoint:
+                orders(db).create(id=row.id, paid=0)
+
+    db = f"{store}-deny"
+    with pytest.raises(TransactionManagementError):
+        work(nullcontext())
+    work(atomic(db))
+    assert row.paid == 1

@@ -280,3 +280,12 @@ def test_options_of_a_transaction_are_not_dropped(fences, engines, row, options)
 def test_session_of_a_transaction_does_not_run_without_its_token(fences, engines, row):
     with Session(engines["pass"]) as session, pytest.raises(UsageError, match="carry"), fences.transaction(row.name, using=session):
         contextvars.Context().run(session.get, Order, row.id)
+
+
+def test_caught_error_loses_no_write_in_silence(fences, engines, store, row):
+    outcome = pytest.raises(sa.exc.DBAPIError, match="aborted") if store == "postgres" else nullcontext()
+    with Session(engines["deny"]) as session, outcome, fences.transaction(row.name, using=session):
+        session.execute(text(row.add_one))
+        with suppress(sa.exc.IntegrityError):
+            session.execute(sa.insert(Order).values(id=row.id, paid=0))
+    assert row.paid == (0 if store == "postgres" else 1)

@@ -11,7 +11,7 @@ from . import _wire
 from ._calls import current_call
 from ._errors import UsageError
 from ._one_transaction import Database, wrong_keyword
-from ._sql import POSTGRES_OWN_LOCKS, committing, refusals, requiring_gate
+from ._sql import ANY_QUERY, POSTGRES_OWN_LOCKS, committing, refusals, requiring_gate
 
 Connection = psycopg.Connection[Any] | psycopg.AsyncConnection[Any]
 
@@ -41,7 +41,7 @@ class PsycopgDatabase(Database):
                         cursor.execute(*statement)
                 yield
                 if steps.has_failed():
-                    cursor.execute(_ANY_QUERY)
+                    cursor.execute(ANY_QUERY)
                 steps.before_commit()
 
     @asynccontextmanager
@@ -61,7 +61,7 @@ class PsycopgDatabase(Database):
                             await cursor.execute(*statement)
                     yield
                     if steps.has_failed():
-                        await cursor.execute(_ANY_QUERY)
+                        await cursor.execute(ANY_QUERY)
                     steps.before_commit()
 
 
@@ -108,6 +108,3 @@ class _Steps:
 
     def _is_open(self) -> bool:
         return self._connection.info.transaction_status not in (TransactionStatus.IDLE, TransactionStatus.UNKNOWN)
-
-
-_ANY_QUERY = "SELECT 1"

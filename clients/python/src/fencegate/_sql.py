@@ -9,6 +9,7 @@ from ._calls import Call, current_call
 from ._errors import CommitUnknownError, Failure, Reason, UsageError
 from ._statements import Effect
 
+ANY_QUERY = "SELECT 1"
 # It gives a row if the transaction has written or locked something.
 POSTGRES_OWN_LOCKS = (
     "SELECT 1 FROM pg_catalog.pg_locks WHERE pid = pg_catalog.pg_backend_pid() "
@@ -26,6 +27,8 @@ class Transaction:
         self.call = call
         self.effect = Effect.READS
         self.began_by_itself = False
+        self.may_lose_writes = False
+        """Its last statement has failed after a write. A commit could then roll back without an error, but a query fails."""
         self.is_broken = False
         """The connection's state is unknown, so the framework must close it."""
         self._fence = fence
@@ -53,6 +56,7 @@ class Transaction:
         """Surrounds a statement of the application."""
         if (call := current_call()) and call is not self.call:
             self._begin_again(call, connection)
+        self.may_lose_writes = self.effect >= Effect.MAY_WRITE
         if self.effect is not Effect.WRITES:
             self.effect = max(self.effect, _statements.effect_of(sql, self._is_mysql))
         commit = None
@@ -63,6 +67,7 @@ class Transaction:
                     self._is_fenced = False
                     commit = self.call.count_commit()
             yield
+            self.may_lose_writes = False
         except Exception as error:
             if commit and _wire.allows_retry(error):
                 commit.withdraw()

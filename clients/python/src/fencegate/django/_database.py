@@ -10,6 +10,8 @@ from django.db.transaction import atomic
 from .._calls import current_call
 from .._errors import UsageError
 from .._one_transaction import Database
+from .._sql import ANY_QUERY
+from ._cursors import transactions
 from ._settings import unfenced
 
 
@@ -21,9 +23,12 @@ class DjangoDatabase(Database):
     def transaction(self) -> Iterator[None]:
         if current_call() and self._alias in unfenced:
             raise UsageError(f"{self._alias!r} is in FENCEGATE_UNFENCED. Name a database behind the gate with `using`")
+        db = connections[self._alias]
         with atomic(self._alias):
             yield
-        db = connections[self._alias]
+            if db in transactions and transactions[db].may_lose_writes:
+                with db.cursor() as cursor:
+                    cursor.execute(ANY_QUERY)
         # With AUTOCOMMIT off, `atomic` is only a savepoint.
         if not db.settings_dict["AUTOCOMMIT"] and not db.in_atomic_block:
             db.commit()

@@ -11,6 +11,7 @@ from sqlalchemy import Connection
 from sqlalchemy.orm import Session
 
 from .._one_transaction import Database, wrong_keyword
+from .._sql import ANY_QUERY
 from . import _connections, _sessions
 
 
@@ -50,11 +51,13 @@ class SQLAlchemyDatabase(Database):
         await self._using.run_sync(lambda _: block.__exit__(None, None, None))
 
     def _block(self) -> AbstractContextManager[None]:
-        target = self._target
         _connections.require_engine()
-        for connection in _sessions.connections_of(target) if isinstance(target, Session) else [target]:
+        for connection in self._used_connections():
             _connections.require_transactions(connection)
         return self._savepoint() if self._is_inner() else self._outermost()
+
+    def _used_connections(self) -> list[Connection]:
+        return _sessions.connections_of(self._target) if isinstance(self._target, Session) else [self._target]
 
     def _is_inner(self) -> bool:
         target = self._target
@@ -95,6 +98,10 @@ class SQLAlchemyDatabase(Database):
         target = self._target
         if target.get_transaction() is None:
             return
+        for connection in self._used_connections():
+            transaction = _connections.transaction_of(connection)
+            if transaction and transaction.may_lose_writes and connection.in_transaction():
+                connection.exec_driver_sql(ANY_QUERY)
         if isinstance(target, Session) and _sessions.commits_of(target) > earlier_commits:
             # Work that commits by itself expects no further commit, and may have refreshed its result.
             _sessions.commit_and_keep_values(target)

@@ -10,7 +10,7 @@ public final class AlreadyCommittedException extends RuntimeException {
     private static final long serialVersionUID = 1;
 
     AlreadyCommittedException(Throwable later) {
-        super("This call has committed work, and a later step has failed. Don't repeat the call. "
+        super("This call may have committed a write, and a later step has failed. Don't repeat the call. "
             + "Read in a new call to see what is left to do.", null);
         addSuppressed(later);
     }

@@ -39,6 +39,7 @@ final class JdbcTransactions {
         T result;
         try {
             result = work.run(connection);
+            JdbcProxy.transactionOf(connection).requireWritesKept();
             connection.commit();
         } catch (Throwable thrown) {
             // One step, because autocommit would commit the work after a failed rollback.

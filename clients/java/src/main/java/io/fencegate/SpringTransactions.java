@@ -68,6 +68,9 @@ public final class SpringTransactions {
         T result;
         try {
             result = work.run();
+            if (status.isNewTransaction() && !status.isRollbackOnly()) {
+                requireWritesKept();
+            }
         } catch (Throwable thrown) {
             try {
                 manager.get().rollback(status);
@@ -78,5 +81,13 @@ public final class SpringTransactions {
         }
         manager.get().commit(status);
         return result;
+    }
+
+    private static void requireWritesKept() {
+        for (Transaction open : Transaction.openOnThread()) {
+            if (open instanceof SqlTransaction sql) {
+                sql.requireWritesKept();
+            }
+        }
     }
 }

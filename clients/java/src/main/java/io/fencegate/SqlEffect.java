@@ -18,7 +18,8 @@ enum SqlEffect {
         concat_ws convert count current_database current_date current_schema current_setting current_time current_timestamp database date
         date_add date_format date_part date_sub date_trunc datediff day dense_rank extract first_value floor generate_series greatest
         group_concat hex hour if ifnull json_agg json_array json_arrayagg json_build_object json_contains json_extract json_object
-        json_unquote json_value jsonb_agg jsonb_build_object lag last_value lead least left length localtimestamp locate lower lpad ltrim
+        json_build_array json_unquote json_value jsonb_agg jsonb_build_array jsonb_build_object
+        lag last_value lead least left length localtimestamp locate lower lpad ltrim
         max md5 min minute mod month now nullif pg_sleep position power rand random rank replace right round row_number row_to_json rpad
         rtrim sign sleep split_part sqrt string_agg substr substring sum timestampdiff to_char to_date to_json to_jsonb to_timestamp trim
         trunc unnest upper utc_timestamp version year

@@ -24,6 +24,8 @@ final class SqlTransaction extends Transaction {
     private boolean deliberate;
     /** The application has ended a transaction, and begun no other on purpose. */
     private boolean completed;
+    /** A statement that may write has succeeded. */
+    private boolean hasWritten;
     private SqlEffect effect = SqlEffect.READS;
 
     SqlTransaction(Connection connection, boolean isTest) {
@@ -50,7 +52,9 @@ final class SqlTransaction extends Transaction {
         if (kind != SqlKind.SET_TRANSACTION && kind != SqlKind.ROLLBACK_TO) {
             present();
         }
-        return send(sql, statement);
+        Object result = send(sql, statement);
+        hasWritten = effect == SqlEffect.WRITES;
+        return result;
     }
 
     boolean skips(Sql sql, boolean isPrepared) throws SQLException {
@@ -71,6 +75,18 @@ final class SqlTransaction extends Transaction {
             requireUsable();
             noteStatement();
             present();
+        }
+    }
+
+    /** After a caught error, PostgreSQL would answer the commit with a silent rollback. But it refuses the tokens' statement. */
+    void requireWritesKept() {
+        try {
+            if (hasWritten) {
+                presentEarly();
+            }
+        } catch (SQLException error) {
+            throw new IllegalStateException("The work has caught an error that has ended its transaction, which is not written. "
+                + "Put a savepoint around that statement, or use fences.with.", error);
         }
     }
 
@@ -344,6 +360,7 @@ final class SqlTransaction extends Transaction {
         fenced = false;
         abandoned = false;
         deliberate = false;
+        hasWritten = false;
         effect = SqlEffect.READS;
         forgetSettings();
     }

@@ -17,6 +17,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import io.fencegate.AlreadyCommittedException;
 import io.fencegate.CommitUnknownException;
 import io.fencegate.FencedException.Reason;
+import io.fencegate.SpringTransactions;
 import java.io.StringReader;
 import java.sql.Connection;
 import java.sql.ResultSet;
@@ -46,6 +47,24 @@ class JdbcIT {
             FENCES.with(name(order), () -> db.pay(order, 100));
         });
         assertEquals(11, db.paid(order));
+    }
+
+    @Test
+    void transactionThatLosesItsWriteToACaughtErrorFails() {
+        Database db = Database.POSTGRES;
+        int order = db.order();
+        String duplicate = "INSERT INTO orders VALUES (" + order + ", 0)";
+        var fences = FENCES.using(new SpringTransactions(db.transaction().getTransactionManager()));
+        fences.transaction(name(order), () -> assertThrows(DataAccessException.class, () -> db.sql.update(duplicate)));
+        assertMisuse("has caught an error", () -> fences.transaction(name(order), () -> {
+            db.pay(order, 1);
+            assertThrows(DataAccessException.class, () -> db.sql.update(duplicate));
+        }));
+        assertMisuse("has caught an error", () -> fences.transaction(name(order), db.source, connection -> {
+            connection.createStatement().execute(payment(order));
+            return assertThrows(SQLException.class, () -> connection.createStatement().execute(duplicate));
+        }));
+        assertEquals(0, db.paid(order));
     }
 
     @EachDatabase
