@@ -5,7 +5,6 @@ pub mod atomic;
 pub mod buf;
 pub mod cert;
 pub mod clock;
-pub(crate) mod cold;
 pub(crate) mod encoding;
 pub mod field;
 pub(crate) mod home;

@@ -5,7 +5,6 @@ use std::net::{IpAddr, SocketAddr};
 
 use super::Configured;
 use super::failed::{Failed, print};
-use crate::base::cold::CollectCold;
 use crate::base::percent;
 use crate::config;
 use crate::gate::{Asked, Config, Lines, Protocol, Settings};
@@ -74,10 +73,7 @@ fn choose<'c>(
     arguments: &Arguments,
 ) -> Result<&'c config::Configured<Box<dyn Settings>>, String> {
     let all = &config.listeners;
-    let names: Vec<&str> = all
-        .iter()
-        .map(|configured| &*configured.listener.name)
-        .collect_cold();
+    let names: Vec<&str> = all.iter().map(|configured| &*configured.listener.name).collect();
     let names = names.join(", ");
     if let Some(name) = &arguments.listener {
         let found = all.iter().find(|configured| *configured.listener.name == **name);

@@ -15,7 +15,6 @@ use self::change::Change;
 use super::admin_client::{AdminOptions, Client, Reply, not_a_gate};
 use super::failed::{Failed, print};
 use super::text::{cell, plain, table};
-use crate::base::cold::CollectCold;
 use crate::base::percent::encoded;
 
 /// The arguments of `fencegate fences`.
@@ -206,7 +205,7 @@ fn details(fence: &Value) -> String {
         .into_iter()
         .chain(fence.get("waits_for").map(|_| "waits_for"));
     let lines = members.map(|member| format!("{member:<10} {}", cell(&fence[member])));
-    lines.collect_cold::<Vec<_>>().join("\n")
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 const FENCES: &str = "/api/v1/fences";

@@ -8,7 +8,6 @@ use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, Error};
 
-use crate::base::cold::{CollectCold, SortCold};
 use crate::config::some_duration;
 use crate::hold::{self, DEFAULT_HEADER, Options, Wanted};
 
@@ -136,13 +135,13 @@ impl Locks {
         let mut all: Vec<_> = ["lock", "barrier", "follow"]
             .into_iter()
             .flat_map(given)
-            .collect_cold();
+            .collect();
         if let [(at, ..)] = &mut all[..] {
             // The names of a single URL may also stand before it.
             *at = 0;
         }
         all.extend(given("name").chain(given("lock_name")));
-        all.sort_cold_by_key(|(at, ..)| *at);
+        all.sort_by_key(|(at, ..)| *at);
         let mut locks: Vec<Wanted> = Vec::new();
         let new = |url, name| Wanted {
             url,

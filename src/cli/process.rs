@@ -10,7 +10,6 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
 use crate::base::clock::wall_ms;
-use crate::base::cold::CollectCold;
 use crate::cli::failed::Failed;
 
 /// How long anything may take before it counts as failed.
@@ -84,7 +83,7 @@ pub async fn wait_for<T>(
         if ended.is_some() || Instant::now() > deadline {
             let how = ended.map_or("it is not ready in time".to_owned(), |status| status.to_string());
             let text = std::fs::read_to_string(log).unwrap_or_default();
-            let lines: Vec<&str> = text.lines().collect_cold();
+            let lines: Vec<&str> = text.lines().collect();
             let end = lines[lines.len().saturating_sub(5)..].join("\n");
             return Err(Failed::now(format!("{what} did not start: {how}\n{end}")));
         }

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use super::admin_client::AdminOptions;
 use super::failed::{Failed, print};
 use super::text::plain;
-use crate::base::cold::CollectCold;
 
 /// The arguments of `fencegate reload`.
 #[derive(clap::Args)]
@@ -53,7 +52,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(60);
 fn report(reloaded: &Value) -> String {
     let texts = |key: &str| -> Vec<String> {
         let texts = reloaded[key].as_array().into_iter().flatten();
-        texts.filter_map(Value::as_str).map(plain).collect_cold()
+        texts.filter_map(Value::as_str).map(plain).collect()
     };
     let changed = texts("changed").join(", ");
     let mut lines = vec![if changed.is_empty() {

@@ -9,7 +9,6 @@ use std::process::ExitCode;
 use tracing::level_filters::LevelFilter;
 
 use super::failed::Failed;
-use crate::base::cold::CollectCold;
 use crate::config::{LogFormat, Problem, Store};
 use crate::gate::Config;
 use crate::observe::log::{self, Options, Style};
@@ -76,7 +75,7 @@ fn warn_of_the_folder(config: &Config, warnings: &[Problem]) {
     let of_folder = warnings
         .iter()
         .filter(|warning| super::is_about_the_folder(warning));
-    let mut lines: Vec<String> = of_folder.map(Problem::to_string).collect_cold();
+    let mut lines: Vec<String> = of_folder.map(Problem::to_string).collect();
     if config.marks_id().is_none() && matches!(path.join("marks").try_exists(), Ok(false)) {
         let folder = std::path::absolute(path).unwrap_or_else(|_| path.clone());
         lines.push(format!("{}: {}", folder.display(), record::NEW_STORE));

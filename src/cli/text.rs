@@ -2,8 +2,6 @@
 
 use serde_json::Value;
 
-use crate::base::cold::CollectCold;
-
 /// A table of JSON objects. Each column shows the member that it is named after, and is as wide as its widest
 /// cell.
 pub(super) fn table(members: &[&str], objects: &[Value]) -> String {
@@ -32,15 +30,10 @@ impl<'m> Table<'m> {
         let mut rows: Vec<Vec<String>> = Vec::new();
         if !std::mem::replace(&mut self.has_begun, true) {
             let heading = |member: &&str| member.replace('_', " ").to_uppercase();
-            rows.push(self.members.iter().map(heading).collect_cold());
+            rows.push(self.members.iter().map(heading).collect());
         }
         for object in objects {
-            rows.push(
-                self.members
-                    .iter()
-                    .map(|member| cell(&object[member]))
-                    .collect_cold(),
-            );
+            rows.push(self.members.iter().map(|member| cell(&object[member])).collect());
         }
         for row in &rows {
             for (width, cell) in self.widths.iter_mut().zip(row) {
@@ -49,7 +42,7 @@ impl<'m> Table<'m> {
         }
         rows.iter()
             .map(|row| self.line(row))
-            .collect_cold::<Vec<_>>()
+            .collect::<Vec<_>>()
             .join("\n")
     }
 

@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::failed::{Failed, print};
 use super::text::{counted, plain};
-use crate::base::cold::CollectCold;
 use crate::base::url::Parts;
 use crate::hold::{Trial, Wanted};
 use crate::setup::guard::NamedGuard;
@@ -73,7 +72,7 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
         let places = Vec::from_iter(run.findings.iter().map(as_json));
         print(&json!({ "ok": is_success, "places": places, "stopped": why }).to_string())?;
     } else {
-        print(&(run.findings.iter().map(as_text).collect_cold::<String>() + &last_line(conclusion)))?;
+        print(&(run.findings.iter().map(as_text).collect::<String>() + &last_line(conclusion)))?;
     }
     if let Some(why) = why {
         eprintln!("{}", plain(&why));

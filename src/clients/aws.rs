@@ -26,7 +26,6 @@ pub(crate) use self::process::split_words;
 pub(crate) use self::role::{NoKeys, Role};
 pub(crate) use self::source::{KeysError, Source};
 pub(crate) use self::web_identity::{StsUrl, WebIdentity};
-use crate::base::cold::CollectCold;
 use crate::base::percent::encoded;
 
 pub(crate) struct Keys {
@@ -136,7 +135,7 @@ impl Keys {
                 .as_ref()
                 .iter()
                 .map(|byte| format!("{byte:02x}"))
-                .collect_cold::<String>()
+                .collect::<String>()
         };
         move |chunk| {
             last = calculate_signature(
@@ -198,6 +197,6 @@ impl Keys {
         Ok(fields
             .iter()
             .map(|field| (field.name(), field.value().to_owned()))
-            .collect_cold())
+            .collect())
     }
 }

@@ -10,7 +10,6 @@ use hyper::{Request, Response};
 
 use super::aws::{Keys, KeysError};
 use super::xml::xml_element;
-use crate::base::cold::CollectCold;
 use crate::clients::variable;
 use crate::endpoint::Endpoint;
 use crate::net::{Stream, ask};
@@ -110,7 +109,7 @@ impl Login {
         Ok(given
             .map(|(name, value)| (name, value.to_owned()))
             .chain(own)
-            .collect_cold())
+            .collect())
     }
 
     pub async fn ask(&self, stream: Stream, head: Head<'_>, body: &[u8]) -> io::Result<Response<Bytes>> {

@@ -11,7 +11,6 @@ use mysql_async::{ClientIdentity, Conn, Error, IoError, Opts, OptsBuilder, SslOp
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::task::JoinSet;
 
-use crate::base::cold::CollectCold;
 use crate::endpoint::Endpoint;
 use crate::endpoint::tls::Mode;
 use crate::net::dial_with;
@@ -26,7 +25,7 @@ pub(crate) struct UnknownPlugin;
 pub(crate) fn tls(ca: Option<PathBuf>, pair: Option<(PathBuf, PathBuf)>, name: Option<String>) -> SslOpts {
     SslOpts::default()
         .with_disable_built_in_roots(ca.is_some())
-        .with_root_certs(ca.into_iter().map(Into::into).collect_cold())
+        .with_root_certs(ca.into_iter().map(Into::into).collect())
         .with_client_identity(pair.map(|(cert, key)| ClientIdentity::new(cert.into(), key.into())))
         .with_danger_tls_hostname_override(name)
 }

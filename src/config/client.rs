@@ -9,7 +9,6 @@ use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 
 use super::secret_text::{line_in, password_in};
 use crate::base::Secret;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::Allow;
 use crate::net::{Contents, FromFiles, Refreshed, Unfit, Watched};
 use crate::report::LoginKind;
@@ -94,7 +93,7 @@ impl Client {
         let paths: Vec<_> = paths
             .into_iter()
             .map(|(key, path)| (key, Some(path.clone())))
-            .collect_cold();
+            .collect();
         let files = FromFiles::new(paths, move |contents| Ok((files.account(contents)?, None)))?;
         Ok(Client {
             name,

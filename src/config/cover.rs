@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::{Places, Reader};
-use crate::base::cold::CollectCold;
 
 /// The names in `upstream.proof_covers`.
 #[derive(Clone, Debug, Default)]
@@ -22,18 +21,14 @@ impl Cover {
         let path = upstream.path("proof_covers");
         let read = reader.shown.iter().rfind(|(known, _)| *known == path);
         let names = read.and_then(|(_, list)| list.as_array()).into_iter().flatten();
-        names
-            .filter_map(|name| Some(name.as_str()?.to_owned()))
-            .collect_cold()
+        names.filter_map(|name| Some(name.as_str()?.to_owned())).collect()
     }
 
     /// Why the end of a session proves nothing at a server with these parts. `None` if all of them are covered.
     pub(crate) fn gap(&self, parts: &[String]) -> Option<Arc<str>> {
         let is_open = |part: &&String| !self.0.iter().any(|name| name.eq_ignore_ascii_case(part));
         let open = parts.iter().filter(is_open).take(NAMED_MAX);
-        let open: Vec<String> = open
-            .map(|part| part.escape_debug().take(64).collect_cold())
-            .collect_cold();
+        let open: Vec<String> = open.map(|part| part.escape_debug().take(64).collect()).collect();
         let names = open.join(", ");
         let cause = match &*names {
             _ if open.is_empty() => return None,

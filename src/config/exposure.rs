@@ -5,7 +5,6 @@ use serde_json::Value as Json;
 use super::listener::{Configured, Listener};
 use super::reader::{Reader, assemble, entries};
 use super::split_paths::SplitPaths;
-use crate::base::cold::CollectCold;
 
 /// A listener with the values of its keys.
 struct Examined<'c> {
@@ -21,7 +20,7 @@ pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
             listener: &one.listener,
             keys,
         })
-        .collect_cold();
+        .collect();
     let mut paths = SplitPaths::new(&shown["locks"]);
     for (at, one) in all.iter().enumerate() {
         let warnings = [

@@ -2,7 +2,6 @@
 //! are limited: through aliases, one mistake can appear a million times.
 
 use super::problem::{At, Problem};
-use crate::base::cold::{CollectCold, SortCold};
 
 /// Messages with their places. It keeps the first `MAX` of them.
 #[derive(Debug, Default)]
@@ -42,7 +41,7 @@ impl<const MAX: usize> Findings<MAX> {
     /// All in the order of the file. `noun` says what they are.
     pub(super) fn in_order(mut self, file: &str, noun: &str) -> Vec<Problem> {
         let is_full = self.is_cut && self.kept.len() == MAX;
-        self.kept.sort_cold();
+        self.kept.sort();
         self.kept.dedup();
         if let Some(&(at, _)) = self.kept.last().filter(|_| is_full) {
             let message = format!("there are more than {MAX} {noun}; correct these, and check again");
@@ -53,7 +52,7 @@ impl<const MAX: usize> Findings<MAX> {
             at: Some(at),
             message,
         };
-        self.kept.into_iter().map(problem).collect_cold()
+        self.kept.into_iter().map(problem).collect()
     }
 }
 

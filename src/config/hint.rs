@@ -1,7 +1,6 @@
 //! Guesses what a user meant by an unknown word: a similar word, or the place where the word would be right.
 
 use super::shape::{Key, Shape, below};
-use crate::base::cold::CollectCold;
 
 /// Makes the keys that a protocol's listeners have.
 type KeysOf = fn() -> Vec<Key>;
@@ -31,7 +30,7 @@ fn misplaced(keys: &[Key], name: &str) -> Option<String> {
         .filter(|outer| !matches!(outer.shape, Shape::List(_)))
         .filter(has)
         .map(|outer| outer.name)
-        .collect_cold();
+        .collect();
     (!places.is_empty()).then(|| format!("; it belongs under {}", places.join(" or ")))
 }
 
@@ -42,7 +41,7 @@ fn of_another_protocol(protocols: &Protocols, what: &'static str, name: &str) ->
     let words: Vec<&str> = others
         .filter(|(_, keys)| has_like("a listener", &keys(), what, name))
         .map(|(word, _)| *word)
-        .collect_cold();
+        .collect();
     let words = words.join(" or ");
     (!words.is_empty()).then(|| format!("; it is for protocol: {words}, and this listener's is {own}"))
 }
@@ -62,7 +61,7 @@ fn knows(keys: &[Key], name: &str) -> bool {
 fn near_or_all(what: &str, keys: &[Key], name: &str) -> String {
     let names = || keys.iter().map(|key| key.name);
     match suggestion(name, names()) {
-        near if near.is_empty() => format!("; {what} has {}", names().collect_cold::<Vec<_>>().join(", ")),
+        near if near.is_empty() => format!("; {what} has {}", names().collect::<Vec<_>>().join(", ")),
         near => near,
     }
 }

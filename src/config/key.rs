@@ -5,7 +5,6 @@
 use super::reader::{Item, Map, Reader};
 use super::shape::{Form, Key, Shape};
 use super::tree;
-use crate::base::cold::CollectCold;
 
 /// What can stand behind a key.
 pub trait Kind {
@@ -84,11 +83,7 @@ impl Key {
 }
 
 fn one_line(lines: &[&str]) -> String {
-    lines
-        .iter()
-        .map(|line| line.trim())
-        .collect_cold::<Vec<_>>()
-        .join(" ")
+    lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
 }
 
 /// Removes `r#`: the key `match` is a keyword of Rust, so its field is `r#match`.

@@ -6,7 +6,6 @@ use super::problem::At;
 use super::reader::{Item, Reader};
 use super::shape::Shape;
 use super::tree::Value;
-use crate::base::cold::CollectCold;
 
 /// A key that can be left out.
 #[derive(Debug)]
@@ -215,7 +214,7 @@ impl<W: Word> Kind for Choice<W> {
     type Value = W;
 
     fn shape() -> Shape {
-        Shape::Words(W::WORDS.iter().map(|(word, _)| *word).collect_cold())
+        Shape::Words(W::WORDS.iter().map(|(word, _)| *word).collect())
     }
 
     fn read(reader: &mut Reader, item: &Item<'_>) -> Option<W> {

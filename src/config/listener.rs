@@ -19,7 +19,6 @@ use super::url::{Target, Url};
 use super::url_options::UrlTls;
 use super::values::{Bind, Count, Name, Positive, show_duration};
 use super::version::Behaviour;
-use crate::base::cold::CollectCold;
 use crate::clients::aws::Role;
 use crate::decide::rules::Fenced;
 use crate::net::{ClientTls, ServerTls};
@@ -321,11 +320,11 @@ pub(super) fn read<S>(
         .iter()
         .map(|one| one.listener.bind)
         .chain(admin)
-        .collect_cold();
+        .collect();
     for one in &listeners {
         one.listener.all_binds.get_or_init(|| Arc::clone(&binds));
     }
-    let origins: Vec<_> = listeners.iter().flat_map(|one| &one.fences).collect_cold();
+    let origins: Vec<_> = listeners.iter().flat_map(|one| &one.fences).collect();
     check_across(reader, &origins);
     Some(listeners)
 }
@@ -360,7 +359,7 @@ fn protocol_of<'p, S>(
         return protocols.iter().find(|one| one.word == BY_DEFAULT).copied();
     };
     let path = format!("{}.protocol", item.path);
-    let words: Vec<_> = protocols.iter().map(|one| (one.word, *one)).collect_cold();
+    let words: Vec<_> = protocols.iter().map(|one| (one.word, *one)).collect();
     reader.choose(&Item::new(&entry.node, entry.at, path), &words)
 }
 
@@ -382,7 +381,7 @@ fn check_names<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
 /// Two listeners can't share an address.
 fn check_addresses<S>(reader: &mut Reader, listeners: &[Configured<S>], admin: Option<SocketAddr>) {
     let admin = admin.map(|address| (address.port(), vec![(address.ip(), "admin.bind".to_owned())]));
-    let mut by_port: HashMap<u16, Vec<(IpAddr, String)>> = admin.into_iter().collect_cold();
+    let mut by_port: HashMap<u16, Vec<(IpAddr, String)>> = admin.into_iter().collect();
     let listeners = listeners.iter().map(|one| &*one.listener);
     for Listener { bind, places, .. } in listeners.filter(|listener| listener.bind.port() != 0) {
         let (at, path) = (places.value("bind"), places.path("bind"));

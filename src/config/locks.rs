@@ -8,7 +8,6 @@ use super::secret::read_password;
 use super::shape::Form;
 use super::values::{File, Flag, Name, Text};
 use crate::base::TokenFormat;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::{Fenced, Guards, LockNames};
 use crate::locks::ServiceUrl;
 use crate::{scalars, section};
@@ -189,7 +188,7 @@ impl LockKeys {
     ) -> Option<TokenFormat> {
         let places = &self.places;
         let is_guarded = |fence: &&Fenced| fence.shape.overlaps(&names.shape, false);
-        let guarded: Vec<_> = fences.iter().copied().filter(is_guarded).collect_cold();
+        let guarded: Vec<_> = fences.iter().copied().filter(is_guarded).collect();
         let Some(format) = guarded.first().map(|fence| fence.format) else {
             if !has_all_fences {
                 return None;

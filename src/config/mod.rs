@@ -92,7 +92,6 @@ pub(crate) use self::version::Behaviour;
 
 use self::hint::Protocols;
 use self::process::ProcessKeys;
-use crate::base::cold::CollectCold;
 use crate::base::encoding::Encoding;
 use crate::decide::rules::Fenced;
 
@@ -229,7 +228,7 @@ fn parse_with<S>(
     protocols: &[&ProtocolEntry<S>],
 ) -> Loaded<S> {
     reader.protocols = Protocols {
-        all: protocols.iter().map(|one| (one.word, one.keys)).collect_cold(),
+        all: protocols.iter().map(|one| (one.word, one.keys)).collect(),
         present: None,
     };
     reader.file = file.into();
@@ -241,7 +240,7 @@ fn parse_with<S>(
     match config {
         Some(config) if reader.problems.is_empty() => {
             let warnings = reader.warnings.in_order(file, "warnings");
-            let texts: Arc<[String]> = warnings.iter().map(Problem::to_string).collect_cold();
+            let texts: Arc<[String]> = warnings.iter().map(Problem::to_string).collect();
             for one in &config.listeners {
                 one.listener.all_warnings.get_or_init(|| Arc::clone(&texts));
             }
@@ -272,7 +271,7 @@ fn read_root<S>(
         .iter()
         .flat_map(|one| &one.fences)
         .map(|(_, fence)| fence)
-        .collect_cold();
+        .collect();
     Some(Config {
         locks: locks::check(reader, keys.locks.as_deref().unwrap_or_default(), &fences),
         store: keys.store,

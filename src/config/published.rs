@@ -14,7 +14,6 @@ use super::listener::{ProtocolEntry, keys_of};
 use super::root_keys;
 use super::shape::{Form, Key, Shape, below};
 use super::values::synonyms;
-use crate::base::cold::CollectCold;
 
 // ---- the schema
 
@@ -25,7 +24,7 @@ pub fn json_schema<S>(protocols: &[&ProtocolEntry<S>]) -> String {
     let each: Vec<Json> = protocols
         .iter()
         .map(|one| section(&keys_of(one.word, one.about, one.keys)))
-        .collect_cold();
+        .collect();
     whole["properties"]["listeners"]["items"] = json!({ "anyOf": each });
     whole["$schema"] = "https://json-schema.org/draft/2020-12/schema".into();
     whole["title"] = "fencegate".into();
@@ -35,15 +34,12 @@ pub fn json_schema<S>(protocols: &[&ProtocolEntry<S>]) -> String {
 }
 
 fn section(keys: &[Key]) -> Json {
-    let properties: Map<String, Json> = keys
-        .iter()
-        .map(|key| (key.name.into(), described(key)))
-        .collect_ordered();
+    let properties: Map<String, Json> = keys.iter().map(|key| (key.name.into(), described(key))).collect();
     let required = keys.iter().filter(|key| key.required);
     json!({
         "type": "object",
         "properties": properties,
-        "required": required.map(|key| key.name).collect_cold::<Vec<_>>(),
+        "required": required.map(|key| key.name).collect::<Vec<_>>(),
         "additionalProperties": false,
     })
 }
@@ -91,9 +87,7 @@ fn scalar(form: Form) -> Json {
         }
         Form::OneOf(words) => {
             let typed = words.iter().map(|word| form.show(word));
-            let all: Vec<Json> = typed
-                .chain(words.iter().map(|word| (*word).into()))
-                .collect_cold();
+            let all: Vec<Json> = typed.chain(words.iter().map(|word| (*word).into())).collect();
             json!({ "anyOf": [{ "enum": all }, any_case(words)] })
         }
     }
@@ -111,9 +105,7 @@ fn any_case(words: &[&str]) -> Json {
         false => c.to_string(),
     };
     let words = words.iter().flat_map(|word| synonyms(word));
-    let words: Vec<String> = words
-        .map(|word| word.chars().map(letter).collect_cold())
-        .collect_cold();
+    let words: Vec<String> = words.map(|word| word.chars().map(letter).collect()).collect();
     text(&words.join("|"))
 }
 
@@ -173,7 +165,7 @@ fn written(key: &Key) -> String {
                 .iter()
                 .filter(|key| below(&key.shape).is_none())
                 .map(|key| format!("{}: {}", key.name, written(key)))
-                .collect_cold();
+                .collect();
             format!("{{ {} }}", keys.join(", "))
         }
         (Some(text), _, shape) | (None, Some(text), shape) => quoted(text, shape),

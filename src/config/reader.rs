@@ -17,7 +17,6 @@ use super::shape::Key;
 use super::tree::{Entry, Node, Value};
 use super::url_options::UrlTls;
 use super::version::Behaviour;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::Guards;
 
 /// What stands behind a key, or one entry of a list.
@@ -188,7 +187,7 @@ impl Reader {
 
     /// Forgets the values of these keys, because they have no effect here.
     pub(super) fn hide(&mut self, places: &Places, names: &[&str]) {
-        let paths: Vec<String> = names.iter().map(|name| places.path(name)).collect_cold();
+        let paths: Vec<String> = names.iter().map(|name| places.path(name)).collect();
         self.shown.retain(|(path, _)| !paths.contains(path));
     }
 
@@ -218,7 +217,7 @@ impl Reader {
 
     /// Reads one of these words in any letter case, and returns what it means.
     pub(super) fn choose<T: Copy>(&mut self, item: &Item<'_>, words: &[(&str, T)]) -> Option<T> {
-        let all: Vec<&str> = words.iter().map(|(word, _)| *word).collect_cold();
+        let all: Vec<&str> = words.iter().map(|(word, _)| *word).collect();
         self.position_among(item, &all).map(|at| words[at].1)
     }
 
@@ -252,7 +251,7 @@ impl Reader {
                 let entry = |(index, node): (usize, &'t Node)| {
                     Item::new(node, node.at, format!("{}[{index}]", item.path)).as_what("one value")
                 };
-                Some(nodes.iter().enumerate().map(entry).collect_cold())
+                Some(nodes.iter().enumerate().map(entry).collect())
             }
             Value::List(_) => {
                 let message = format!("{} is an empty list; it needs at least one entry", item.path);
@@ -278,7 +277,7 @@ impl Reader {
             path: item.path.clone(),
             what,
             at: item.at,
-            keys: entries.iter().map(place).collect_cold(),
+            keys: entries.iter().map(place).collect(),
         };
         let mut follows_url = false;
         for entry in entries.iter() {

@@ -13,7 +13,6 @@ use super::reader::{Places, Reader};
 use super::shape::Form;
 use super::values::{Name, Positive, Span, show_duration, whole};
 use crate::base::TokenFormat;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::{
     Action, Allow, AnyRule, CertPattern, Fenced, Missing, Mode, Policy, Reads, RuleTerms, Scope, Syntax,
     TokenPattern, Unmatched, covered, warning_about_glob,
@@ -258,7 +257,7 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
             let message = format!("two rules are named {:?}; the first is at {at}", terms.name);
             reader.problem(terms.places.value("name"), message);
         }
-        let values = one.fences.iter().map(|fence| fence.value.clone()).collect_cold();
+        let values = one.fences.iter().map(|fence| fence.value.clone()).collect();
         let rule = build(&one.keys, values, terms.build(reader, index, drain));
         terms.check_forgetting(reader);
         for (placed, mut fence) in one.fences.iter().zip(rule.fences()) {

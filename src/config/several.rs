@@ -10,7 +10,6 @@ use super::shape::Form;
 use super::url::{Target, TcpUrl, Url, at_home, scheme_of, target, wrong_scheme};
 use super::url_error::{Spelling, UpstreamError};
 use super::url_options::{UrlTls, refusal, without_login};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::percent::encoded;
 use crate::base::url::Parts;
 use crate::endpoint::options::{Options, Setting, plain};
@@ -60,7 +59,7 @@ impl Url {
         };
         let (hosts, name) = text.split_once('/').unwrap_or((text, ""));
         Some(Several {
-            hosts: hosts.split(',').filter_map(Url::of_address).collect_cold(),
+            hosts: hosts.split(',').filter_map(Url::of_address).collect(),
             name: name.to_owned(),
         })
     }
@@ -153,7 +152,7 @@ fn read(text: &str, protocol: &str) -> Result<(Url, UrlTls), UpstreamError> {
             });
         }
         let hosts = parts.each_host().unwrap_or_default();
-        let addresses = hosts.iter().map(|host| host.address(usual_port)).collect_cold();
+        let addresses = hosts.iter().map(|host| host.address(usual_port)).collect();
         return Ok((several(own, addresses, name, Spelling::Several(own))?, tls));
     }
     if !matches!((own, name), (_, "") | ("redis", "0")) {
@@ -202,7 +201,7 @@ fn several(
     if hosts.len() > HOSTS_MAX {
         return Err(UpstreamError::TooManyHosts { max: HOSTS_MAX });
     }
-    hosts.sort_cold();
+    hosts.sort();
     if let Some(pair) = hosts
         .windows(2)
         .find(|pair| pair[0].eq_ignore_ascii_case(&pair[1]))

@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 
 use super::tree::{Node, Value};
-use crate::base::cold::CollectCold;
 
 /// How a single value is written, as far as an editor can check it.
 #[derive(Clone, Copy, Debug)]
@@ -62,12 +61,8 @@ impl Shape {
     /// The value as JSON. `None` for a map: its keys are noted one by one. `respelled` has clean spellings by
     /// the addresses of their nodes.
     pub(super) fn show(&self, node: &Node, respelled: &HashMap<usize, String>) -> Option<serde_json::Value> {
-        let all = |below: &Shape, nodes: &[Node]| {
-            nodes
-                .iter()
-                .map(|node| below.show(node, respelled))
-                .collect_cold()
-        };
+        let all =
+            |below: &Shape, nodes: &[Node]| nodes.iter().map(|node| below.show(node, respelled)).collect();
         let clean = respelled
             .get(&std::ptr::from_ref(node).addr())
             .map(String::as_str);
@@ -86,7 +81,7 @@ impl Shape {
                 let pairs = entries
                     .iter()
                     .map(|entry| (entry.key.to_string(), text(&entry.node)));
-                Some(serde_json::Value::Object(pairs.collect_ordered()))
+                Some(serde_json::Value::Object(pairs.collect()))
             }
             _ => None,
         }

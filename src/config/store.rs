@@ -14,7 +14,6 @@ use super::url::{HttpUrl, Target, Url};
 use super::values::{File, Folder, Text, clean_duration, some_duration};
 use super::{store_folder, units};
 use crate::base::Secret;
-use crate::base::cold::CollectCold;
 use crate::{scalars, section, words};
 
 /// Where marks are durable.
@@ -231,7 +230,7 @@ impl StoreKeys {
                 reader.problem(url.at, message);
             }
         }
-        Some(placed.iter().map(|url| url.value.clone()).collect_cold())
+        Some(placed.iter().map(|url| url.value.clone()).collect())
     }
 
     /// The outer `None` means that a problem was reported.

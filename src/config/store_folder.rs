@@ -23,7 +23,6 @@ use std::path::{Path, PathBuf};
 
 use super::paths::warning_about;
 use super::reader::{Places, Reader};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::home;
 
 /// The folder of the marks. `places` are those of `store`. `None` means that a problem was reported.
@@ -122,7 +121,7 @@ fn marks_beside(written: &Path, config: &Path) -> Option<PathBuf> {
 /// The warning for a folder without marks, if its path was probably misspelled before.
 fn warning_about_new_store(whole: &Path) -> Option<String> {
     let old = misspelled(whole);
-    let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect_cold();
+    let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect();
     (!old.is_empty()).then(|| {
         format!(
             "a gate starts in {} with an empty store, but there are marks in {}. If they are this gate's, old tokens would be \
@@ -136,7 +135,7 @@ fn warning_about_new_store(whole: &Path) -> Option<String> {
 
 /// The stores in the working folder whose paths begin with a name like `$DATA` or `~`, and end as `folder` does.
 fn misspelled(folder: &Path) -> Vec<PathBuf> {
-    let parts: Vec<_> = folder.iter().skip(1).collect_cold();
+    let parts: Vec<_> = folder.iter().skip(1).collect();
     let entries = fs::read_dir(".").into_iter().flatten().take(ENTRIES_MAX);
     let names = entries.flatten().map(|entry| PathBuf::from(entry.file_name()));
     let mut stores = Vec::new();
@@ -144,7 +143,7 @@ fn misspelled(folder: &Path) -> Vec<PathBuf> {
         let ends = (0..=parts.len()).map(|at| name.join(PathBuf::from_iter(&parts[at..])));
         stores.extend(ends.map(|path| absolute(&path)).find(|path| may_hold_marks(path)));
     }
-    stores.sort_cold();
+    stores.sort();
     stores
 }
 
@@ -157,7 +156,7 @@ fn decide(
     let is_only_here = old == [absolute(written)];
     let name = written.iter().next().unwrap_or_default().to_string_lossy();
     let listed = old.iter().map(|folder| quoted(folder));
-    let listed = listed.collect_cold::<Vec<_>>().join(" and ");
+    let listed = listed.collect::<Vec<_>>().join(" and ");
     let found = format!("there are marks in {listed}, below a folder that is named {name}");
     let elsewhere = "They are used, but a start from another folder may miss them, and accept old tokens";
     let at_home = match at_home {
@@ -208,7 +207,7 @@ fn merge_command(old: &[PathBuf], new: &Path) -> String {
             "fencegate store export --folder {old} | fencegate store import --folder {new} - && mv -T {old} {moved}"
         )
     };
-    old.iter().map(one).collect_cold::<Vec<_>>().join(" && ")
+    old.iter().map(one).collect::<Vec<_>>().join(" && ")
 }
 
 /// The stores that have the written path below the working folder, or below one of `starts`.
@@ -220,7 +219,7 @@ fn old_stores(written: &Path, at_home: Option<&Path>, starts: &[PathBuf]) -> Vec
     let is_own = |folder: &PathBuf| fs::metadata(folder.join("marks")).is_ok_and(|about| about.uid() == user);
     let starts = starts.iter();
     let nearby = starts.map(|start| absolute(&start.join(written))).filter(is_own);
-    let mut known: Vec<_> = at_home.and_then(identity).map(Some).into_iter().collect_cold();
+    let mut known: Vec<_> = at_home.and_then(identity).map(Some).into_iter().collect();
     let mut stores = Vec::new();
     for folder in here.into_iter().chain(nearby) {
         if !known.contains(&identity(&folder)) {
@@ -247,7 +246,7 @@ fn likely_starts(home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
             starts.extend(entries.flatten().map(|entry| entry.path()));
         }
     }
-    starts.sort_cold();
+    starts.sort();
     starts
 }
 
@@ -268,7 +267,7 @@ fn may_hold_marks(folder: &Path) -> bool {
 /// The whole path, without a slash at its end.
 fn absolute(path: &Path) -> PathBuf {
     let whole = std::path::absolute(path).unwrap_or_else(|_| Path::new(".").join(path));
-    whole.components().collect_cold()
+    whole.components().collect()
 }
 
 /// The path as one word for a shell.

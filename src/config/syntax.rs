@@ -1,7 +1,6 @@
 //! Explains why a text is not YAML, in plain words. The reason is nearly always the indentation.
 
 use super::problem::At;
-use crate::base::cold::CollectCold;
 
 /// An indentation that lines may have.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -107,7 +106,7 @@ fn misplaced(levels: &[Level], spaces: usize, is_list: bool) -> Option<String> {
         .iter()
         .filter(|level| level.is_list == is_list)
         .map(|level| format!("{} as line {}", level.spaces, level.line))
-        .collect_cold();
+        .collect();
     let (last, others) = fits.split_last()?;
     let fits = match others {
         [] => last.clone(),

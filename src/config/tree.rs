@@ -12,7 +12,6 @@ use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Span, StrInput};
 use super::findings::Errors;
 use super::problem::At;
 use super::syntax;
-use crate::base::cold::CollectCold;
 
 /// A value and where it stands.
 #[derive(Clone, Debug)]
@@ -38,12 +37,12 @@ impl Node {
         match &self.value {
             Value::Nothing | Value::Bad => serde_json::Value::Null,
             Value::Text(text) => (**text).into(),
-            Value::List(items) => items.iter().map(Node::as_json).collect_cold(),
+            Value::List(items) => items.iter().map(Node::as_json).collect(),
             Value::Map(entries) => {
                 let members = entries
                     .iter()
                     .map(|entry| (entry.key.to_string(), entry.node.as_json()));
-                serde_json::Value::Object(members.collect_ordered())
+                serde_json::Value::Object(members.collect())
             }
         }
     }

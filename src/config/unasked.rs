@@ -7,15 +7,10 @@ use std::collections::{HashMap, HashSet};
 
 use super::Configured;
 use super::reader::Reader;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::{FenceIndex, Fenced, Mode};
 
 pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
-    let shown: HashMap<_, _> = reader
-        .shown
-        .iter()
-        .map(|(key, value)| (&**key, value))
-        .collect_cold();
+    let shown: HashMap<_, _> = reader.shown.iter().map(|(key, value)| (&**key, value)).collect();
     let is = |key, word: &str| shown.get(key).is_some_and(|value| *value == word);
     if is("store.kind", "memory") || is("store.kind", "etcd") && !is("store.active", "all") {
         // Proof shortens no wait after a crash there.

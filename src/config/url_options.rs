@@ -2,7 +2,6 @@
 //! `upstream.tls`. All others are refused by their names. No problem quotes a value, which may be a password.
 
 use super::url_error::UpstreamError;
-use crate::base::cold::CollectCold;
 use crate::base::percent::decoded;
 use crate::base::url::{Parts, has_secret_inside, is_secret};
 use crate::endpoint::options::{Options, Setting, flag, plain};
@@ -36,7 +35,7 @@ pub(super) fn without_login(parts: &Parts<'_>, keys: &'static str) -> Result<Opt
     let options = parts
         .options()
         .map(|(name, value)| Setting::new(&text(name), &text(value)));
-    let options = Options(options.collect_cold());
+    let options = Options(options.collect());
     let is_login = |one: &Setting| is_secret(&one.name) || one.is_named("user username pass");
     let is_option = if !parts.login.is_empty() || parts.rest.contains('@') {
         false
@@ -69,7 +68,7 @@ pub(super) fn refusal(option: &Setting) -> UpstreamError {
     let name = option
         .written_name
         .split(|sign: char| !sign.is_ascii_alphanumeric() && !"-_.".contains(sign));
-    let name: String = name.take(1).collect_cold();
+    let name: String = name.take(1).collect();
     UpstreamError::UnusableOption { name, cure }
 }
 

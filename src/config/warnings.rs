@@ -5,7 +5,6 @@ use super::reader::{Item, Places, Reader};
 use super::rule::ReadRule;
 use super::shape::Shape;
 use super::tree::Value;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::{AnyRule, Shadow, earlier_overlaps};
 
 /// A single value that can deserve a warning.
@@ -56,7 +55,7 @@ impl Reader {
         name: &str,
         words: impl Iterator<Item = &'w str>,
     ) {
-        self.shown.push((places.path(name), words.collect_cold()));
+        self.shown.push((places.path(name), words.collect()));
     }
 }
 
@@ -77,7 +76,7 @@ pub(crate) fn warn_of_shadows<K, F, R: AnyRule>(
         let Some(shadow) = shadow(rule, &earlier).filter(is_news) else {
             continue;
         };
-        let names: Vec<String> = shadow.rules.iter().map(|name| format!("{name:?}")).collect_cold();
+        let names: Vec<String> = shadow.rules.iter().map(|name| format!("{name:?}")).collect();
         let takers = match &names[..] {
             [one] => format!("rule {one} before it takes"),
             several => format!("the rules {} before it take", several.join(" and ")),

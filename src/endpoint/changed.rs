@@ -3,7 +3,6 @@
 use super::tls::Mode;
 use super::tls_options::TlsOptions;
 use super::{Endpoint, Protocol, UrlError};
-use crate::base::cold::CollectCold;
 
 impl Endpoint {
     /// The user may be empty.
@@ -65,7 +64,7 @@ impl Endpoint {
     fn with_tls(&self, options: &TlsOptions) -> Result<Endpoint, UrlError> {
         let places = self.places.iter().map(|place| place.with_tls(options));
         Ok(Endpoint {
-            places: places.collect_cold::<Result<_, _>>()?,
+            places: places.collect::<Result<_, _>>()?,
             ..self.clone()
         })
     }

@@ -7,7 +7,6 @@ use std::net::IpAddr;
 use super::query::Query;
 use super::tls_options::unescaped;
 use super::{Protocol, Reading, Scheme, UrlError, UrlWarning};
-use crate::base::cold::CollectCold;
 use crate::base::url::{Host, Parts};
 
 /// Where a gate is.
@@ -51,12 +50,12 @@ pub(super) fn take(
 fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result<Vec<Address>, UrlError> {
     refuse(options, "service socketfactory")?;
     let ips = list(options.take("hostaddr").pop());
-    let ips: Vec<IpAddr> = (ips.iter().map(|ip| ip.parse()).collect_cold::<Result<_, _>>())
-        .map_err(|_| UrlError::WrongHostaddr)?;
+    let ips: Vec<IpAddr> =
+        (ips.iter().map(|ip| ip.parse()).collect::<Result<_, _>>()).map_err(|_| UrlError::WrongHostaddr)?;
     let mut named = options.take("host pghost");
     // SQLAlchemy repeats the option for several hosts. For libpq, the last one counts.
     if scheme.driver.is_empty() {
-        named = named.pop().into_iter().collect_cold();
+        named = named.pop().into_iter().collect();
     }
     let mut hosts = with_names(hosts, &list(named))?;
     if hosts.is_empty() {
@@ -73,7 +72,7 @@ fn of_postgres(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result
         return Ok(vec![Address::Unix(path)]);
     }
     let address = |(at, host): (usize, Host)| postgres_address(host, ips.get(at).copied());
-    Ok(hosts.into_iter().enumerate().map(address).collect_cold())
+    Ok(hosts.into_iter().enumerate().map(address).collect())
 }
 
 /// A host that begins with a slash is the folder of a socket.
@@ -116,7 +115,7 @@ fn of_mysql(hosts: Vec<Host>, options: &mut Query) -> Result<Vec<Address>, UrlEr
         path if path.starts_with('/') => Address::Unix(path),
         _ => Address::Tcp { host, ip: None },
     };
-    Ok(hosts.into_iter().map(address).collect_cold())
+    Ok(hosts.into_iter().map(address).collect())
 }
 
 fn of_redis(hosts: Vec<Host>, scheme: &Scheme, options: &mut Query) -> Result<Vec<Address>, UrlError> {
@@ -167,7 +166,7 @@ fn with_names(hosts: Vec<Host>, names: &[String]) -> Result<Vec<Host>, UrlError>
             .or(hosts.get(at).or(hosts.first()).and_then(|host| host.port));
         Ok(host)
     };
-    names.iter().enumerate().map(read).collect_cold()
+    names.iter().enumerate().map(read).collect()
 }
 
 fn set_ports(hosts: &mut [Host], ports: &[String]) -> Result<(), UrlError> {
@@ -185,6 +184,6 @@ fn set_ports(hosts: &mut [Host], ports: &[String]) -> Result<(), UrlError> {
 
 /// The elements of values that may be lists.
 fn list(values: impl IntoIterator<Item = String>) -> Vec<String> {
-    let elements = |value: String| value.split(',').map(str::to_owned).collect_cold::<Vec<_>>();
-    values.into_iter().flat_map(elements).collect_cold()
+    let elements = |value: String| value.split(',').map(str::to_owned).collect::<Vec<_>>();
+    values.into_iter().flat_map(elements).collect()
 }

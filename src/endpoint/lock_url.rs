@@ -9,7 +9,6 @@ mod error;
 use self::error::{APART, ENCODE};
 pub(crate) use self::error::{LockUrlError, Whose};
 use crate::base::Secret;
-use crate::base::cold::CollectCold;
 use crate::base::url::{Host, Parts, has_secret_inside, is_secret};
 
 /// The parts of a lock's URL, decoded.
@@ -157,7 +156,7 @@ impl LockUrl {
         let after_login = format!("{}{}", parts.hosts, parts.rest);
         let (hosts, path) = after_login.split_once('/').unwrap_or((&after_login, ""));
         let plain = hosts.split(',').map(|host| host.split(['?', '#']).next());
-        let written = plain.map(|host| Host::read(host?)).collect_cold::<Option<_>>();
+        let written = plain.map(|host| Host::read(host?)).collect::<Option<_>>();
         let mut url = LockUrl::new(parts, written.ok_or(LockUrlError::NoHost)?, port, Form::Name)?;
         url.name = decoded(path)?;
         let warning = if parts.has_late_login() && (parts.login.contains(':') || hosts.contains(':')) {
@@ -190,7 +189,7 @@ impl LockUrl {
             scheme: parts.scheme.to_ascii_lowercase(),
             user: Some(decoded(user)?).filter(|user| !user.is_empty()),
             password: Secret::of_password(&password),
-            hosts: written.iter().map(|host| host.address(port)).collect_cold(),
+            hosts: written.iter().map(|host| host.address(port)).collect(),
             written,
             name: String::new(),
             database: String::new(),
@@ -249,7 +248,7 @@ impl LockUrl {
                     return Err(LockUrlError::UnknownOption {
                         whose,
                         key: key.clone(),
-                        known: lock.into_iter().chain(known).collect_cold(),
+                        known: lock.into_iter().chain(known).collect(),
                     });
                 }
             }

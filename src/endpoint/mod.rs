@@ -29,7 +29,6 @@ pub(crate) use self::store::Reading;
 use self::tls::Mode;
 pub(crate) use self::tls_options::{AS_LIBPQ, CHECKS_NAME, waives_name};
 use self::tls_options::{TlsOptions, checks_as_node};
-use crate::base::cold::CollectCold;
 use crate::base::url::Parts;
 
 /// It has no `Debug`, because that would show the password.
@@ -161,7 +160,7 @@ impl Endpoint {
             .extend(tls.unused.iter().cloned().map(UrlWarning::UnusedOption));
         let places = hosts.into_iter().map(|host| Place::new(host, &scheme, &tls));
         let places = places
-            .collect_cold::<Result<_, _>>()
+            .collect::<Result<_, _>>()
             .map_err(|error| match may_show_password {
                 true => UrlError::Hidden,
                 false => error,
@@ -194,7 +193,7 @@ impl Endpoint {
             places: vec![place.clone()],
             ..self.clone()
         };
-        self.places.iter().map(for_one).collect_cold()
+        self.places.iter().map(for_one).collect()
     }
 
     /// The same URL for another Redis listener of this gate.
@@ -207,10 +206,7 @@ impl Endpoint {
 
     /// The same URL for these local ports, which have no TLS.
     pub(crate) fn local(&self, ports: &[u16]) -> String {
-        let hosts: Vec<_> = ports
-            .iter()
-            .map(|port| format!("127.0.0.1:{port}"))
-            .collect_cold();
+        let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
         format!(
             "{}://{}{}{}",
             self.scheme,
@@ -227,7 +223,7 @@ impl Endpoint {
             let (word, space) = piece.split_at(piece.trim_end().len());
             word.to_owned() + &crate::base::percent::encoded(space)
         });
-        let (start, options) = place::origin(&self.places, &login.collect_cold::<String>());
+        let (start, options) = place::origin(&self.places, &login.collect::<String>());
         rewritten::with_options(start, &options)
     }
 
@@ -248,7 +244,7 @@ impl Endpoint {
         if self.may_show_password {
             return format!("the gate can't be reached: {error}. {ENCODE}");
         }
-        let hosts: Vec<_> = self.places.iter().map(|place| &*place.host).collect_cold();
+        let hosts: Vec<_> = self.places.iter().map(|place| &*place.host).collect();
         format!("the gate at {} can't be reached: {error}", hosts.join(","))
     }
 }

@@ -6,8 +6,6 @@
 
 use std::time::Duration;
 
-use crate::base::cold::CollectCold;
-
 /// Options in the order in which they are written.
 #[derive(Clone)]
 pub(crate) struct Options(pub(crate) Vec<Setting>);
@@ -62,7 +60,7 @@ impl Options {
         Options(
             all.iter()
                 .map(|(name, value)| Setting::new(name, value))
-                .collect_cold(),
+                .collect(),
         )
     }
 
@@ -88,7 +86,7 @@ impl Options {
             .0
             .extract_if(.., |one| one.is_named(names))
             .map(|one| one.value);
-        values.filter(|value| !value.is_empty()).collect_cold()
+        values.filter(|value| !value.is_empty()).collect()
     }
 
     /// The same for an option that can have only one value.

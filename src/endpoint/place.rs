@@ -14,7 +14,6 @@ use super::options::Setting;
 use super::tls::Mode;
 use super::tls_options::TlsOptions;
 use super::{Protocol, Reading, Scheme, UrlError};
-use crate::base::cold::CollectCold;
 use crate::base::percent::encoded;
 use crate::base::url::Host;
 use crate::net::{Stream, dial};
@@ -202,13 +201,13 @@ fn alpn(protocol: Protocol) -> &'static str {
 /// A URL without a path that leads to these places, and its options.
 pub(super) fn origin(places: &[Place], login: &str) -> (String, Vec<Setting>) {
     let first = &places[0];
-    let hosts: Vec<_> = places.iter().map(Place::written).collect_cold();
+    let hosts: Vec<_> = places.iter().map(Place::written).collect();
     let mut query = first.tls_options.query.clone();
     let ips = places.iter().map(|place| match place.address {
         Address::Tcp { ip, .. } => ip.map(|ip| ip.to_string()),
         Address::Unix(_) => None,
     });
-    if let Some(ips) = ips.collect_cold::<Option<Vec<_>>>() {
+    if let Some(ips) = ips.collect::<Option<Vec<_>>>() {
         query.push(Setting::new("hostaddr", &ips.join(",")));
     }
     match (&first.address, first.protocol) {

@@ -4,7 +4,6 @@
 use super::options::{Options, Setting};
 use super::tls_options::setting;
 use super::{Protocol, UrlWarning};
-use crate::base::cold::CollectCold;
 use crate::base::url::Parts;
 
 #[derive(Clone)]
@@ -20,10 +19,7 @@ impl Query {
         // In HTTP and plain TCP, a query is a part of the resource's name.
         let has_options = !matches!(protocol, Protocol::Http | Protocol::Tcp);
         let (path, written) = match parts.rest.split_once('?').filter(|_| has_options) {
-            Some((path, query)) => (
-                path.to_owned(),
-                query.split('&').map(str::to_owned).collect_cold(),
-            ),
+            Some((path, query)) => (path.to_owned(), query.split('&').map(str::to_owned).collect()),
             None => (parts.rest.to_owned(), Vec::new()),
         };
         Query {
@@ -45,7 +41,7 @@ impl Query {
 
     pub(super) fn take_all(&mut self, is_wanted: impl Fn(&Setting) -> bool) -> Options {
         let taken = self.written.extract_if(.., |option| is_wanted(&setting(option)));
-        Options(taken.map(|option| setting(&option)).collect_cold())
+        Options(taken.map(|option| setting(&option)).collect())
     }
 
     pub(super) fn extend(&mut self, option: Option<String>) {

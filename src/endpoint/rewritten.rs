@@ -8,7 +8,6 @@ use super::options::Setting;
 use super::tls_options::{AS_LIBPQ, TlsOptions, setting};
 use super::variable;
 use super::{Endpoint, Protocol, place};
-use crate::base::cold::CollectCold;
 use crate::base::percent::{encoded, encoded_path};
 use crate::base::url::is_secret;
 
@@ -78,7 +77,7 @@ impl Endpoint {
         // SQLAlchemy, which names its driver after a plus, doesn't decode a database's name.
         match scheme.contains('+') {
             true => url,
-            false => utf8_percent_encode(&url, NOT_IN_URLS).collect_cold(),
+            false => utf8_percent_encode(&url, NOT_IN_URLS).collect(),
         }
     }
 

@@ -5,7 +5,6 @@ use super::query::Query;
 use super::tls::Mode;
 use super::tls_options::TlsOptions;
 use super::{Endpoint, Peer, Protocol, Scheme, UrlError, variable};
-use crate::base::cold::CollectCold;
 use crate::base::percent::decoded;
 use crate::base::url::{Parts, has_secret_inside, is_secret};
 
@@ -22,7 +21,7 @@ impl Endpoint {
     /// One endpoint for each host of a store. A failover can make any of them the primary.
     pub(crate) fn of_servers(text: &str, reading: Reading) -> Result<Vec<Endpoint>, UrlError> {
         let all = Endpoint::of_store(Parts::split(text).ok_or(UrlError::NoStore)?, reading)?;
-        Ok(all.iter().flat_map(Endpoint::for_each_host).collect_cold())
+        Ok(all.iter().flat_map(Endpoint::for_each_host).collect())
     }
 
     /// At least one endpoint. There are several if the store's clients take only one host, and the URL has more.
@@ -36,7 +35,7 @@ impl Endpoint {
         }
         let scheme = Scheme::read(&parts, reading).map_err(|_| UrlError::NoStore)?;
         let lists = match scheme.protocol {
-            Protocol::Redis | Protocol::Tcp => parts.hosts.split(',').collect_cold(),
+            Protocol::Redis | Protocol::Tcp => parts.hosts.split(',').collect(),
             Protocol::Http | Protocol::Postgres | Protocol::Mysql => vec![parts.hosts],
         };
         let read = |hosts| {
@@ -46,7 +45,7 @@ impl Endpoint {
                 Reading::Bypass => Endpoint::for_bypass(&parts),
             }
         };
-        let all: Result<_, _> = lists.into_iter().map(read).collect_cold();
+        let all: Result<_, _> = lists.into_iter().map(read).collect();
         all.map_err(|error| match error {
             UrlError::WrongHost | UrlError::NotOneHost => UrlError::WrongServer,
             other => other,

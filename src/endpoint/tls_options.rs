@@ -8,7 +8,6 @@ use serde_json::{Map, Value};
 use super::UrlError;
 use super::options::{Options, Setting, first, flag};
 use super::tls::Mode;
-use crate::base::cold::CollectCold;
 use crate::base::percent::decoded;
 
 /// What a URL says about TLS.
@@ -71,7 +70,7 @@ impl TlsOptions {
         let has_own_mode = given.find("sslmode ssl").is_some();
         let counts = |one: &&Setting| !has_own_mode || one.name != "sslmode";
         let defaults = inherited.0.iter().filter(counts);
-        let all = Options(defaults.chain(&given.0).cloned().collect_cold());
+        let all = Options(defaults.chain(&given.0).cloned().collect());
         // Given such a file, SQLAlchemy's drivers for MySQL insist on TLS.
         let has_file = !is_postgres && !driver.is_empty() && all.find("sslca sslcert").is_some();
         let mode = mode(&all)?.unwrap_or(if has_file { Mode::Require } else { Mode::Prefer });
@@ -155,9 +154,9 @@ impl TlsOptions {
             .filter(|_| !given.0.iter().any(waives_check));
         self.demands_check = demand.map(|one| one.written_name.clone());
         let unused = given.0.iter().filter(|setting| setting.is_named(UNUSED));
-        self.unused = unused.map(|setting| setting.written_name.clone()).collect_cold();
+        self.unused = unused.map(|setting| setting.written_name.clone()).collect();
         let unknown = given.0.iter().filter(|setting| !setting.is_named(HEEDED));
-        self.unknown = unknown.map(|setting| setting.written_name.clone()).collect_cold();
+        self.unknown = unknown.map(|setting| setting.written_name.clone()).collect();
         self
     }
 }
@@ -258,7 +257,7 @@ fn from_environment(is_read: bool) -> Options {
         let value = super::variable(&format!("PG{}", name.to_ascii_uppercase()))?;
         is_read.then(|| Setting::new(name, &value))
     };
-    Options(names.filter_map(read).collect_cold())
+    Options(names.filter_map(read).collect())
 }
 
 const OTHER_NAMES: &str =

@@ -14,7 +14,6 @@ use tokio::net::TcpStream;
 use super::sessions::StricterRules;
 use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, LoginFailure, Protocol, Siblings, entry};
 use crate::base::Idle;
-use crate::base::cold::CollectCold;
 use crate::config::{self, Listener};
 use crate::decide::proof::{self, Case};
 use crate::decide::rules::{Former, Mode, Renaming, RuleTerms, Rules, take_over_all};
@@ -207,7 +206,7 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         context: &GateContext,
         before: &[&dyn AnyGate],
     ) -> Arc<dyn AnyGate> {
-        let before: Vec<&Gate<P>> = before.iter().filter_map(|before| typed(*before)).collect_cold();
+        let before: Vec<&Gate<P>> = before.iter().filter_map(|before| typed(*before)).collect();
         Arc::new(Gate::new(
             Arc::clone(listener),
             Arc::clone(&self.0),
@@ -242,7 +241,7 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         let former = P::rules(&self.0).former();
         let present = former.description.get_or_init(|| describe().into());
         let earlier = former.iter().filter_map(|rules| rules.former().description.get());
-        [present].into_iter().chain(earlier).cloned().collect_cold()
+        [present].into_iter().chain(earlier).cloned().collect()
     }
 
     fn recall(&self, earlier: &dyn Settings) {
@@ -302,7 +301,7 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)> {
         let rules = P::rules(&self.settings).terms().map(Some);
-        rules.chain([None]).zip(&self.decisions).collect_cold()
+        rules.chain([None]).zip(&self.decisions).collect()
     }
 
     fn explain(&self, asked: &Asked) -> Result<String, String> {
@@ -346,7 +345,7 @@ impl<P: Protocol> AnyGate for Gate<P> {
                     .then_some(StricterRules::OtherProtocol)
             }
         });
-        self.sessions.end_outdated(stricter.collect_cold(), follows)
+        self.sessions.end_outdated(stricter.collect(), follows)
     }
 
     fn prepare_for_sessions_of(&self, earlier: &dyn AnyGate) {

@@ -5,8 +5,6 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::base::cold::CollectCold;
-
 /// All gates of the process. A reload replaces them, also for connections that stay under an earlier gate.
 #[derive(Debug, Default)]
 pub struct Siblings(Mutex<Latest>);
@@ -22,7 +20,7 @@ struct Latest {
 impl Siblings {
     pub(crate) fn replace(&self, gates: impl Iterator<Item = Arc<dyn Any + Send + Sync>>) {
         *self.0.lock() = Latest {
-            gates: gates.map(|gate| Arc::downgrade(&gate)).collect_cold(),
+            gates: gates.map(|gate| Arc::downgrade(&gate)).collect(),
             made: Vec::new(),
         };
     }
@@ -44,7 +42,7 @@ impl Siblings {
             .gates
             .iter()
             .filter_map(|gate| gate.upgrade()?.downcast().ok());
-        let made = Arc::new(make(gates.collect_cold()));
+        let made = Arc::new(make(gates.collect()));
         latest.made.push(Arc::clone(&made) as _);
         made
     }

@@ -34,7 +34,6 @@ use super::system_calls::is_fatal;
 use super::via::CaughtPorts;
 use super::{LOST, Stop};
 use crate::base::addresses::Addresses;
-use crate::base::cold::CollectCold;
 use crate::endpoint::{Endpoint, Protocol};
 use crate::net::reply::{ReplyTo, reply_channel};
 use crate::net::task::SpawnBoxed;
@@ -59,7 +58,7 @@ impl Catch {
             .split_once('=')
             .filter(|(_, url)| url.contains("://"))
             .ok_or(CatchError::Form)?;
-        let addresses: Option<Vec<_>> = items(list).map(Addresses::read).collect_cold();
+        let addresses: Option<Vec<_>> = items(list).map(Addresses::read).collect();
         let addresses = addresses.ok_or(CatchError::Form)?;
         let first = || addresses[0].clone();
         let gate = Endpoint::read(url.trim()).map_err(|error| CatchError::Gate(first(), error))?;

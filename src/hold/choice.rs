@@ -5,7 +5,6 @@ use std::collections::HashSet;
 
 use super::presented::encoded;
 use super::{Options, Stop};
-use crate::base::cold::SortCold;
 use crate::decide::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
 use crate::locks::{self, Contender, Election, Identity, IdentityError, OpenError, Rank};
 
@@ -131,7 +130,7 @@ pub(super) fn open(options: &Options) -> Result<(Vec<Chosen>, Vec<String>), Choi
         })?);
     }
     // An election has no rank, and comes first: a machine that doesn't lead must not keep a lock from the leader.
-    all.sort_cold_by(|one, other| (&one.rank, &one.name).cmp(&(&other.rank, &other.name)));
+    all.sort_by(|one, other| (&one.rank, &one.name).cmp(&(&other.rank, &other.name)));
     check_together(&all)?;
     let mut seen = HashSet::new();
     warnings.retain(|warning| seen.insert(warning.clone()));

@@ -52,7 +52,6 @@ pub(crate) use self::upstream::leads_to;
 use self::via::Via;
 pub(crate) use self::via::{NoReport, OwnPort, Question};
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::is_field_name;
 use crate::endpoint::Endpoint;
 use crate::locks::Lease;
@@ -259,7 +258,7 @@ impl Plan<'_> {
     fn new(options: &Options) -> Result<Plan<'_>, Stop> {
         check_header(&options.header)?;
         let vias = options.via.iter().map(|via| Via::read(via));
-        let vias = vias.collect_cold::<Result<Vec<_>, _>>()?;
+        let vias = vias.collect::<Result<Vec<_>, _>>()?;
         let claims = options.claim.iter().map(|url| Claim::read(url));
         let mut names = HashSet::new();
         if let Some(twice) = vias.iter().find(|via| !names.insert(&via.variable)) {
@@ -267,7 +266,7 @@ impl Plan<'_> {
         }
         let catches = options.catch.iter().map(|catch| Catch::read(catch));
         let catches = catches
-            .collect_cold::<Result<Vec<_>, _>>()
+            .collect::<Result<Vec<_>, _>>()
             .map_err(|error| Stop::failed(error.to_string()))?;
         let gates = vias.iter().map(|via| &via.gate);
         let gates = gates.chain(catches.iter().map(|catch| &catch.gate));
@@ -281,7 +280,7 @@ impl Plan<'_> {
             lease: Lease::new(options.ttl, options.grace.filter(|_| options.identity.is_none()))
                 .map_err(Stop::failed)?,
             vias,
-            claims: claims.collect_cold::<Result<_, _>>()?,
+            claims: claims.collect::<Result<_, _>>()?,
             catcher: None,
             direct: Direct::read(&options.direct).map_err(|error| Stop::failed(error.to_string()))?,
             catches,

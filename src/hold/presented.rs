@@ -8,7 +8,6 @@ use std::path::Path;
 use percent_encoding::{AsciiSet, percent_encode};
 
 use super::Options;
-use crate::base::cold::CollectCold;
 use crate::base::percent;
 use crate::decide::rules::BY_LOCK;
 use crate::locks::Number;
@@ -39,7 +38,7 @@ impl Presented {
             [one] => (one.number.to_string(), name_of(one), None),
             several => {
                 let entry = |lock: &Held| Some(format!("{}={}", name_of(lock)?, lock.number));
-                let entries: Vec<String> = several.iter().filter_map(entry).collect_cold();
+                let entries: Vec<String> = several.iter().filter_map(entry).collect();
                 (BY_LOCK.to_owned(), None, Some(entries.join(",")))
             }
         };
@@ -98,7 +97,7 @@ impl Presented {
         let words = labels
             .into_iter()
             .filter_map(|(keyword, value)| Some(format!("{keyword} {}", value?)));
-        words.collect_cold::<Vec<_>>().join(" ")
+        words.collect::<Vec<_>>().join(" ")
     }
 
     /// Whether the user has given `--lock-name` or several locks. Only then are names sent in a protocol in
@@ -130,7 +129,7 @@ pub(super) fn holder(program: &OsStr) -> String {
 
 pub(super) fn encoded(bytes: &[u8]) -> String {
     const ENCODED: &AsciiSet = &percent::ENCODED.remove(b'/').remove(b':').remove(b'@');
-    percent_encode(bytes, ENCODED).collect_cold()
+    percent_encode(bytes, ENCODED).collect()
 }
 
 pub(super) const NAME_FIELD: &str = "Fencing-Lock";

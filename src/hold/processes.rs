@@ -7,7 +7,6 @@ use std::os::unix::fs::MetadataExt;
 use std::sync::LazyLock;
 
 use super::system_calls::is_fatal;
-use crate::base::cold::CollectCold;
 
 /// A process that runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -53,9 +52,7 @@ fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<Process> {
             at += 1;
         }
     }
-    ids.into_iter()
-        .filter_map(|id| find(id.cast_signed()))
-        .collect_cold()
+    ids.into_iter().filter_map(|id| find(id.cast_signed())).collect()
 }
 
 /// The process with this id, unless it has ended.
@@ -69,11 +66,11 @@ pub(super) fn find(id: i32) -> Option<Process> {
 pub(super) fn children(id: u32) -> Vec<u32> {
     let lists: Vec<String> = entries(&format!("/proc/{id}/task"))
         .filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok())
-        .collect_cold();
+        .collect();
     let ids = lists.join(" ");
     ids.split_ascii_whitespace()
         .filter_map(|id| id.parse().ok())
-        .collect_cold()
+        .collect()
 }
 
 /// Whether this process can open the two files that [`children`] needs. Without them, each list looks empty.

@@ -15,7 +15,6 @@ use super::term::Term;
 use super::via::Ports;
 use super::{LOST, Plan, Stop, proxies, strict};
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 
 /// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
 /// closed and the command has ended.
@@ -64,7 +63,7 @@ pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Sto
         .map(|catch| (catch.label(), catch.gate.clone()));
     Ports::open(
         &plan.vias,
-        catches.collect_cold(),
+        catches.collect(),
         term,
         &plan.options.header,
         plan.options.strict,
@@ -135,7 +134,7 @@ pub(super) async fn run_command(
     }
     let of_ports = ports.variables().into_iter();
     let of_ports = of_ports.map(|(name, url)| (name, Some(url)));
-    let variables = of_ports.chain(term.variables()).collect_cold();
+    let variables = of_ports.chain(term.variables()).collect();
     let spawn = |mut command: Command| {
         command.envs(proxies::exemptions(&plan.vias));
         match &plan.catcher {

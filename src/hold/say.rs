@@ -8,7 +8,6 @@ use std::thread;
 use std::time::Duration;
 
 use super::Wanted;
-use crate::base::cold::CollectCold;
 use crate::base::url::Redactor;
 use crate::locks::warnings;
 use crate::net::task::SpawnBoxed;
@@ -43,7 +42,7 @@ pub(super) use say;
 
 /// From now on, the warnings of the locks are shown, and no message shows what may be a password in their URLs.
 pub(super) fn begin(locks: &[Wanted]) {
-    HIDDEN.get_or_init(|| locks.iter().map(|lock| Redactor::of(&lock.url)).collect_cold());
+    HIDDEN.get_or_init(|| locks.iter().map(|lock| Redactor::of(&lock.url)).collect());
     warnings::show_with(|text| say!("warning: {text}"));
 }
 

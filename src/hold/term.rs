@@ -16,7 +16,6 @@ use tokio::time::timeout;
 
 use super::presented::{Presented, VARIABLES, holder};
 use crate::base::Reason;
-use crate::base::cold::CollectCold;
 use crate::locks::random_id;
 use crate::report::Refusal;
 
@@ -121,7 +120,7 @@ impl Term {
         let values = self.presented().map(Presented::values).unwrap_or_default();
         let all = VARIABLES.into_iter().zip(values);
         let all = all.chain([(FOLLOWER, self.follower.clone())]);
-        all.map(|(name, value)| (name.to_owned(), value)).collect_cold()
+        all.map(|(name, value)| (name.to_owned(), value)).collect()
     }
 
     /// The value of the variable by which the job's processes differ from those of an earlier `hold`.

@@ -11,7 +11,6 @@ use super::signals::Signals;
 use super::term::Term;
 use super::via::{OwnPort, claim_over_tcp};
 use super::{LOST, Options, Plan, Stop, choice, say, under_locks};
-use crate::base::cold::CollectCold;
 use crate::base::percent::decoded;
 use crate::endpoint::Endpoint;
 use crate::locks::Number;
@@ -44,7 +43,7 @@ impl Trial<'_> {
             None => {
                 let (locks, _told_later) = choice::open(options)?;
                 has_tokens = options.parties.is_none() && !locks.iter().any(|lock| lock.is_command());
-                locks.into_iter().filter_map(|lock| lock.name).collect_cold()
+                locks.into_iter().filter_map(|lock| lock.name).collect()
             }
         };
         Ok(Trial {

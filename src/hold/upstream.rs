@@ -4,7 +4,6 @@ use std::net::{SocketAddr, UdpSocket};
 
 use tokio::net::lookup_host;
 
-use crate::base::cold::CollectCold;
 use crate::endpoint::Endpoint;
 use crate::report::{Report, server_id};
 
@@ -36,5 +35,5 @@ pub(crate) async fn leads_to(gate: &Endpoint, report: &Report, server: &str) -> 
 }
 
 async fn resolved(address: &str) -> Vec<SocketAddr> {
-    lookup_host(address).await.into_iter().flatten().collect_cold()
+    lookup_host(address).await.into_iter().flatten().collect()
 }

@@ -67,7 +67,6 @@ use super::presented::VARIABLES;
 use super::say::say;
 use super::term::{FOLLOWER, Term};
 use super::{DEFAULT_HEADER, SILENT_MAX};
-use crate::base::cold::CollectCold;
 use crate::endpoint::{Endpoint, GATES, Protocol};
 use crate::report::RefusalKind;
 use crate::wire::destination::Destination;
@@ -239,11 +238,11 @@ impl Ports {
     pub(super) fn variables(&self) -> Vec<(String, String)> {
         let mut variables = Vec::new();
         for ports in self.by_variable() {
-            let numbers: Vec<u16> = ports.iter().map(|port| port.number).collect_cold();
+            let numbers: Vec<u16> = ports.iter().map(|port| port.number).collect();
             variables.push((ports[0].variable.clone(), ports[0].gate.local(&numbers)));
         }
         let entry = |port: &Arc<Port>| format!("{}={} ", port.number, port.gate.origin());
-        let mut gates: String = self.ports.iter().map(entry).collect_cold();
+        let mut gates: String = self.ports.iter().map(entry).collect();
         // This process may run inside another `hold` itself.
         gates += &std::env::var(GATES).unwrap_or_default();
         variables.push((GATES.to_owned(), gates));

@@ -12,7 +12,6 @@ use super::obstacle::{Obstacle, Progress};
 use super::{Doing, LockClient, Number, Taken, Trouble};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::net::command::output_of;
 
 /// A leadership whose number a command prints.
@@ -79,7 +78,7 @@ impl Leadership {
         let text = String::from_utf8_lossy(&text);
         let number = Number::read(text.trim());
         number.map(Some).ok_or_else(|| {
-            let shown: String = text.trim().chars().take(60).collect_cold();
+            let shown: String = text.trim().chars().take(60).collect();
             Trouble::Refused(format!(
                 "the command printed {shown:?}, and not a number, as 34 or 3.7"
             ))

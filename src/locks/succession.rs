@@ -5,7 +5,6 @@
 //! the process gets no number any more.
 
 use super::{Candidacy, Identity, Number};
-use crate::base::cold::{CollectCold, SortCold};
 
 /// A contender's key or node.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -55,12 +54,9 @@ impl Succession {
 
     /// Notes the queue before the process starts.
     pub(super) fn begin(&mut self, mut queue: Vec<Record>) {
-        queue.sort_cold_by(|a, b| a.key().cmp(&b.key()));
+        queue.sort_by(|a, b| a.key().cmp(&b.key()));
         self.highest = queue.iter().filter_map(|record| record.number).max().unwrap_or(0);
-        self.queue = queue
-            .into_iter()
-            .map(|record| (record, Owner::Earlier))
-            .collect_cold();
+        self.queue = queue.into_iter().map(|record| (record, Owner::Earlier)).collect();
         self.candidacy = self.first_term();
     }
 
@@ -88,12 +84,12 @@ impl Succession {
     /// The whole queue, after any number of changes. If records may have come and gone unseen, `unseen` is the lowest
     /// place that one of them can have had.
     pub(super) fn see(&mut self, mut queue: Vec<Record>, unseen: Option<u64>) {
-        queue.sort_cold_by(|a, b| a.key().cmp(&b.key()));
+        queue.sort_by(|a, b| a.key().cmp(&b.key()));
         let queue = queue.into_iter().map(|record| {
             let owner = self.owner_of(&record);
             (record, owner)
         });
-        let queue = queue.collect_cold();
+        let queue = queue.collect();
         let before = std::mem::replace(&mut self.queue, queue);
         let is_lower = |record: &Record| record.number.is_some_and(|number| number < self.highest);
         if (self.records()).any(|record| is_lower(record) && find(&before, record).is_none()) {
@@ -127,7 +123,7 @@ impl Succession {
 
     fn without(&self, name: &str) -> Vec<Record> {
         let others = self.records().filter(|record| record.name != name);
-        others.cloned().collect_cold()
+        others.cloned().collect()
     }
 
     fn owner_of(&self, record: &Record) -> Owner {

@@ -11,7 +11,6 @@ use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
 use tokio::time::Instant;
 
 use super::race::staggered;
-use crate::base::cold::CollectCold;
 
 /// How long an address is tried alone.
 const HEAD_START_MAX: Duration = Duration::from_millis(250);
@@ -21,7 +20,7 @@ const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// Connects to one of the addresses of a name. The caller has to limit the time.
 pub(crate) async fn dial(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let began = Instant::now();
-    let addresses = lookup_host(name).await?.collect_cold();
+    let addresses = lookup_host(name).await?.collect();
     connect_to_any(addresses, PATIENCE_MIN.saturating_sub(began.elapsed())).await
 }
 
@@ -43,7 +42,7 @@ pub(crate) async fn dial_with<T, E: From<io::Error>, F: Future<Output = Result<T
     attempt: impl Fn(SocketAddr) -> F,
 ) -> Result<T, E> {
     let began = Instant::now();
-    let addresses = lookup_host(name).await?.collect_cold();
+    let addresses = lookup_host(name).await?.collect();
     try_each(addresses, patience.saturating_sub(began.elapsed()), attempt).await
 }
 

@@ -17,7 +17,6 @@ pub use self::timeline::{Cause, HandOver, Timeline};
 use super::events::{Raise, Refusal, Refused, Text};
 use super::statement::{Raiser, Remarks};
 use crate::base::clock::wall_ms;
-use crate::base::cold::CollectCold;
 use crate::base::reason::WENT_BACK;
 
 /// How many different refusals are kept.
@@ -88,24 +87,21 @@ impl RecentActivity {
             .lock()
             .values()
             .map(|(one, _)| one.clone())
-            .collect_cold()
+            .collect()
     }
 
     pub(crate) fn refusals_with_remarks(&self) -> Vec<(RepeatedRefusal, Remarks)> {
-        self.refusals.lock().values().cloned().collect_cold()
+        self.refusals.lock().values().cloned().collect()
     }
 
     /// All time lines that are kept, in no order.
     #[must_use]
     pub fn timelines(&self) -> Vec<Arc<Timeline>> {
-        self.successions()
-            .into_iter()
-            .map(|one| one.timeline)
-            .collect_cold()
+        self.successions().into_iter().map(|one| one.timeline).collect()
     }
 
     pub(crate) fn successions(&self) -> Vec<Succession> {
-        self.timelines.lock().values().cloned().collect_cold()
+        self.timelines.lock().values().cloned().collect()
     }
 
     /// The time line of a resource, if it is kept.

@@ -12,7 +12,6 @@ use super::log::VALUE_BYTES_MAX;
 use super::pace::Second;
 use super::statement::{READ_ADVICE, Raiser, Remarks};
 use crate::base::Reason;
-use crate::base::cold::CollectCold;
 use crate::base::time::rfc3339;
 use crate::observe::record;
 
@@ -119,7 +118,7 @@ impl Refusals {
     /// Takes the groups whose window is over, or all of them.
     fn take(&mut self, now: Instant, all: bool) -> Vec<(Group, Count)> {
         let is_over = |_: &Group, count: &mut Count| all || now.duration_since(count.since) >= WINDOW;
-        let over: Vec<(Group, Count)> = self.groups.extract_if(is_over).collect_cold();
+        let over: Vec<(Group, Count)> = self.groups.extract_if(is_over).collect();
         for (_, count) in &over {
             self.names -= count.by_resource.len();
         }

@@ -11,7 +11,6 @@ use std::rc::Rc;
 
 use super::declaration::{Declaration, Declared, LISTS_BYTES_MAX, List};
 use crate::base::TokenFormat;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::{Kinds, LockNames, Renaming};
 use crate::gate::{Config, ReadSettings, Settings};
 
@@ -39,7 +38,7 @@ impl Proposal {
         let readers = listeners.map(|one| (one.listener.protocol, one.settings.reader()));
         Proposal {
             own,
-            readers: readers.collect_cold(),
+            readers: readers.collect(),
             occasion,
         }
     }
@@ -90,7 +89,7 @@ impl Proposal {
                 .into_iter()
                 .chain(others)
                 .filter_map(|(key, differs)| differs.then_some(key))
-                .collect_cold();
+                .collect();
             let effect = match keys[..] {
                 ["forget_after"] => "the oldest gate's value counts for all",
                 _ => "a write that one of them refuses can pass at the other",
@@ -99,7 +98,7 @@ impl Proposal {
                     "listener {}: another active gate differs in {}, so {effect}; give all gates the same values",
                 mine.name, keys.join(", ")))
         };
-        own.iter().filter_map(warning).collect_ordered()
+        own.iter().filter_map(warning).collect()
     }
 }
 
@@ -113,7 +112,7 @@ fn versions(listener: &Declared, beside: &Declared) -> Vec<Version> {
     let domains = |at: usize| reading?.s3.get(at)?.clone();
     digests
         .map(|(at, digest)| (digest.clone(), domains(at)))
-        .collect_cold()
+        .collect()
 }
 
 /// The comparison with one other gate. Each `Err` is an objection.
@@ -250,7 +249,7 @@ fn check_locks(own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
         let locks = reading.into_iter().flat_map(|reading| &reading.locks);
         locks
             .filter_map(|[resource, lock]| LockNames::parse(resource, lock).ok())
-            .collect_cold()
+            .collect()
     };
     let conflict = |one: &LockNames, other: &LockNames| {
         // The narrower template stands for the resources that both guard.

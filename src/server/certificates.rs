@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 
-use crate::base::cold::CollectCold;
 use crate::config::Listener;
 use crate::gate::Config;
 use crate::net::{Refreshed, Watched};
@@ -90,8 +89,8 @@ impl Certificates {
             tls: all,
             with_clients: listeners
                 .filter(|listener| listener.access.checks_logins())
-                .collect_cold(),
-            credentials: credentials.collect_cold(),
+                .collect(),
+            credentials: credentials.collect(),
         }
     }
 

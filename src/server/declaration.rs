@@ -4,7 +4,7 @@
 //! It has each listener's name, port, backend and [`Reading`], and of each rule the keys in [`RULE_KEYS`]. These hold no
 //! password and no file's content.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 
 use super::succession::One;
 use crate::base::TokenFormat;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::decide::rules::{Fenced, Mode, Shape, ShapePart};
 use crate::gate::Config;
 
@@ -95,10 +94,7 @@ impl Declaration {
             let shown = &shown["listeners"][index];
             let all = Description::all_of(one, shown);
             let reading = Reading {
-                s3: all
-                    .iter()
-                    .map(|description| description.s3.clone())
-                    .collect_cold(),
+                s3: all.iter().map(|description| description.s3.clone()).collect(),
                 locks: locks.clone(),
                 others: other_keys(one, shown),
             };
@@ -113,11 +109,11 @@ impl Declaration {
                 port: one.listener.bind.port(),
                 upstream: one.listener.upstream.to_string(),
                 rules: digests.next().unwrap_or_default(),
-                earlier: digests.collect_cold(),
+                earlier: digests.collect(),
                 reading: Some(reading),
             }
         };
-        let listeners = config.listeners.iter().enumerate().map(declare).collect_cold();
+        let listeners = config.listeners.iter().enumerate().map(declare).collect();
         Declaration {
             format: FORMAT,
             states: vec![listeners],
@@ -167,7 +163,7 @@ impl Description {
         let texts = one.settings.descriptions(&present).into_iter();
         texts
             .map(|text| serde_json::from_str(&text).expect("it was written from this type"))
-            .collect_cold()
+            .collect()
     }
 }
 
@@ -185,17 +181,17 @@ pub(super) fn locks_of(config: &Config, shown: &Value) -> Vec<[String; 2]> {
                 config.listeners.first()?.settings.lock_of(resource)?,
             ])
         });
-    entries.collect_distinct()
+    BTreeSet::from_iter(entries).into_iter().collect()
 }
 
 fn other_keys(one: &One, shown: &Value) -> BTreeMap<String, Value> {
     let methods = shown["safe_methods"].as_array().into_iter().flatten();
-    let methods = methods.filter_map(Value::as_str).collect_distinct();
+    let methods: BTreeSet<_> = methods.filter_map(Value::as_str).collect();
     let hex = one
         .fences
         .iter()
         .filter(|(_, fence)| fence.format == TokenFormat::Hex);
-    let hex = hex.map(|(_, fence)| fence.shape.as_str()).collect_distinct();
+    let hex: BTreeSet<_> = hex.map(|(_, fence)| fence.shape.as_str()).collect();
     let hex = (!hex.is_empty()).then(|| digest_of(&json!(hex).to_string()));
     let all = [
         ("paths", shown["paths"].clone()),
@@ -203,17 +199,17 @@ fn other_keys(one: &One, shown: &Value) -> BTreeMap<String, Value> {
         ("format: hex", json!(hex)),
     ];
     // The oldest gate forgets marks for all.
-    let durations = one
+    let durations: BTreeSet<_> = one
         .fences
         .iter()
         .filter_map(|(_, fence)| Some((fence.shape.as_str(), fence.shape.forget_after?)))
-        .collect_distinct();
+        .collect();
     let forgetting =
         (!durations.is_empty()).then(|| ("forget_after", json!(digest_of(&json!(durations).to_string()))));
     all.into_iter()
         .chain(forgetting)
         .map(|(key, value)| (key.to_owned(), value))
-        .collect_ordered()
+        .collect()
 }
 
 impl List {
@@ -223,13 +219,8 @@ impl List {
         let mut seen = HashSet::new();
         List {
             protocol: one.listener.protocol.to_owned(),
-            rules: rules
-                .as_array()
-                .into_iter()
-                .flatten()
-                .map(naming_keys)
-                .collect_cold(),
-            names: names.filter(|names| seen.insert(names.clone())).collect_cold(),
+            rules: rules.as_array().into_iter().flatten().map(naming_keys).collect(),
+            names: names.filter(|names| seen.insert(names.clone())).collect(),
         }
     }
 
@@ -250,7 +241,7 @@ impl List {
             listener["s3"] = json!({ "domains": domains });
         }
         if !self.rules.is_empty() {
-            listener["rules"] = self.rules.iter().enumerate().map(named).collect_cold();
+            listener["rules"] = self.rules.iter().enumerate().map(named).collect();
         }
         let whole = json!({ "version": 1, "store": { "kind": "memory" }, "listeners": [listener] });
         format!("{whole:#}")
@@ -288,7 +279,7 @@ impl Names {
         });
         Names {
             resource: fence.shape.as_str().to_owned(),
-            parts: parts.collect_cold(),
+            parts: parts.collect(),
             fold_case: fence.fold_case,
             pairs: fence.format == TokenFormat::Pair,
         }
@@ -298,11 +289,11 @@ impl Names {
 /// The keys of a rule that decide which requests it fences, and under which names.
 fn naming_keys(rule: &Value) -> Value {
     let kept = RULE_KEYS.map(|key| Some((key.to_owned(), rule.get(key)?.clone())));
-    let mut naming_keys = Value::Object(kept.into_iter().flatten().collect_ordered());
+    let mut naming_keys = Value::Object(kept.into_iter().flatten().collect());
     drop_defaults(&mut naming_keys);
     if let Some(Value::Array(fences)) = naming_keys.get_mut("fences") {
         fences.iter_mut().for_each(drop_defaults);
-        fences.sort_cold_by_key(Value::to_string);
+        fences.sort_by_key(Value::to_string);
     }
     naming_keys
 }
@@ -328,14 +319,10 @@ fn drop_defaults(keys: &mut Value) {
 fn without_variables(value: Value) -> Value {
     match value {
         Value::String(text) => text.replace('$', "$$").into(),
-        Value::Array(all) => all.into_iter().map(without_variables).collect_cold(),
+        Value::Array(all) => all.into_iter().map(without_variables).collect(),
         Value::Object(all) => {
             let members = all.into_iter();
-            Value::Object(
-                members
-                    .map(|(key, one)| (key, without_variables(one)))
-                    .collect_ordered(),
-            )
+            Value::Object(members.map(|(key, one)| (key, without_variables(one))).collect())
         }
         other => other,
     }

@@ -12,7 +12,6 @@ use super::Failure;
 use super::accept::{accept, listen};
 use super::core::{Cores, Id, Message};
 use super::succession::{One, may_share_data, successors};
-use crate::base::cold::CollectCold;
 use crate::config::Listener;
 use crate::decide::rules::Fenced;
 use crate::gate::{AnyGate, GateContext, Phase, Siblings};
@@ -104,13 +103,10 @@ impl Listeners {
         forget_old_names: bool,
     ) -> Vec<String> {
         let before = std::mem::take(&mut self.open);
-        let listeners: Vec<_> = before
-            .iter()
-            .map(|open| (&*open.listener, open.rules))
-            .collect_cold();
+        let listeners: Vec<_> = before.iter().map(|open| (&*open.listener, open.rules)).collect();
         for (one, successor) in all.iter().zip(successors(all, &listeners)) {
             let predecessors = successor.predecessors.iter();
-            let gates: Vec<_> = predecessors.map(|at| &*before[*at].gate).collect_cold();
+            let gates: Vec<_> = predecessors.map(|at| &*before[*at].gate).collect();
             let replaced = successor.replaced.map(|at| &before[at]);
             let open = self.open(one, replaced, &gates, shutdown_timeout, forget_old_names);
             self.open.push(open);
@@ -139,7 +135,7 @@ impl Listeners {
         }));
         self.point_sockets(fresh);
         let keeps = self.open.iter().filter(|open| open.gate.keeps_old_names());
-        keeps.map(|open| open.listener.name.to_string()).collect_cold()
+        keeps.map(|open| open.listener.name.to_string()).collect()
     }
 
     /// Ends the sessions under earlier configurations that could write past the rules of `all`, the listeners
@@ -158,7 +154,7 @@ impl Listeners {
             let overlapping = self.open.iter().zip(all).filter(|(open, one)| {
                 open.id == retired.id || has_left && may_share_data(&retired.listener, &retired.fences, one)
             });
-            let overlapping: Vec<_> = overlapping.map(|(open, _)| &*open.gate).collect_cold();
+            let overlapping: Vec<_> = overlapping.map(|(open, _)| &*open.gate).collect();
             let gate = retired.gate.upgrade()?;
             Some(gate.end_outdated_sessions(latest.map(|latest| &*latest.gate), &overlapping))
         };
@@ -250,7 +246,7 @@ impl Listeners {
             gate,
             phase,
             rules: one.rules,
-            fences: one.fences.iter().map(|(_, fence)| fence.clone()).collect_cold(),
+            fences: one.fences.iter().map(|(_, fence)| fence.clone()).collect(),
         }
     }
 

@@ -6,7 +6,6 @@ use serde_json::json;
 
 use super::declaration::{Description, locks_of};
 use super::succession::One;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::{NamePattern, Renaming};
 use crate::gate::{Config, Settings};
 
@@ -48,11 +47,11 @@ impl<'c> Names<'c> {
                     locks: locks.clone(),
                     in_effect: at > 0,
                 });
-            entries.collect_cold()
+            entries.collect()
         };
         Names {
             listeners: &config.listeners,
-            own: config.listeners.iter().enumerate().map(entries).collect_cold(),
+            own: config.listeners.iter().enumerate().map(entries).collect(),
         }
     }
 
@@ -86,7 +85,7 @@ impl<'c> Names<'c> {
             }
             patterns
         };
-        self.listeners.iter().enumerate().map(take).collect_cold()
+        self.listeners.iter().enumerate().map(take).collect()
     }
 
     /// Adds the own entries, and removes those that they make needless. `forget` removes all others of these listeners.

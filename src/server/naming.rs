@@ -11,7 +11,6 @@ use super::names::{Entry, Names};
 use super::proof::Proof;
 use super::reload::warn_of_old_names;
 use super::rollout::{Agreed, Rollout};
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::gate::Config;
 use crate::marks::keeper::CurrentKeeper;
@@ -69,7 +68,7 @@ impl Naming {
         }
         let listeners = self.config.listeners.iter();
         let renamed = listeners.filter(|one| one.settings.keeps_old_names());
-        let renamed: Vec<_> = renamed.map(|one| one.listener.name.to_string()).collect_cold();
+        let renamed: Vec<_> = renamed.map(|one| one.listener.name.to_string()).collect();
         warn_of_old_names(&renamed);
         Ok(())
     }

@@ -15,7 +15,6 @@ use std::path::Path;
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
 
-use crate::base::cold::CollectCold;
 use crate::config::{self, Admin};
 
 /// What a gate has started with. No reload changes it. Other versions read it too, so members may only be added.
@@ -39,9 +38,7 @@ impl Note {
         let variables = config::variables_of_admin_bind(file).into_iter();
         let note = Note {
             file: std::path::absolute(file)?.into(),
-            variables: variables
-                .map(|name| (name.clone(), variable(&name)))
-                .collect_ordered(),
+            variables: variables.map(|name| (name.clone(), variable(&name))).collect(),
             bind: admin.bind,
             has_tls: admin.tls.is_some(),
             token: admin.token.as_ref().map(|token| token.reveal().to_owned()),
@@ -62,7 +59,7 @@ impl Note {
             .map(|entry| entry.path())
             .filter(|process| serves(process) && surroundings(process) == own)
             .filter_map(|process| Note::of(&process))
-            .collect_cold()
+            .collect()
     }
 
     fn of(process: &Path) -> Option<Note> {

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use tokio::task::JoinSet;
 
-use crate::base::cold::CollectCold;
 use crate::config::Listener;
 use crate::gate::AnyGate;
 
@@ -14,7 +13,7 @@ use crate::gate::AnyGate;
 pub fn probe(gates: impl Iterator<Item = (Arc<Listener>, Arc<dyn AnyGate>)>) -> JoinSet<()> {
     gates
         .map(|(listener, gate)| probe_one(listener, gate).boxed())
-        .collect_cold()
+        .collect()
 }
 
 async fn probe_one(listener: Arc<Listener>, gate: Arc<dyn AnyGate>) {

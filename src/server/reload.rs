@@ -9,7 +9,6 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::succession::{replaced_by, with_successors};
-use crate::base::cold::CollectCold;
 use crate::config::{Store, means_the_same};
 use crate::decide::rules::{FenceIndex, Fenced, Kinds, Misfits, Mode};
 use crate::gate::Config;
@@ -24,13 +23,13 @@ const FIXED: [&str; 4] = ["store.", "admin.", "log.format", "log.file"];
 /// The keys whose values differ, as `listeners[0].bind`.
 pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<String> {
     fn by_key(shown: &[(String, Value)]) -> HashMap<&String, &Value> {
-        shown.iter().map(|(key, value)| (key, value)).collect_cold()
+        shown.iter().map(|(key, value)| (key, value)).collect()
     }
     let (before, after) = (by_key(before), by_key(after));
     let keys = before.keys().chain(after.keys()).copied();
     let changed = keys.filter(|key| !means_the_same(key, before.get(key).copied(), after.get(key).copied()));
-    let changed: BTreeSet<String> = changed.cloned().collect_ordered();
-    changed.into_iter().collect_cold()
+    let changed: BTreeSet<String> = changed.cloned().collect();
+    changed.into_iter().collect()
 }
 
 /// Refuses changes of keys that can't change while the process runs.
@@ -39,7 +38,7 @@ pub fn check_fixed(changed: &[String], store: &Store) -> Result<(), NotReloaded>
         .iter()
         .map(String::as_str)
         .filter(|key| is_fixed(key, store))
-        .collect_cold();
+        .collect();
     match fixed.is_empty() {
         true => Ok(()),
         false => Err(NotReloaded(format!(
@@ -60,7 +59,7 @@ pub(crate) fn keys_for_restart(running: &Value, after: &Config) -> Vec<String> {
         .iter()
         .filter(differs)
         .map(|(key, _)| key.clone())
-        .collect_cold()
+        .collect()
 }
 
 fn is_fixed(key: &str, store: &Store) -> bool {
@@ -117,7 +116,7 @@ pub fn warnings(before: &Config, after: &Config) -> Vec<String> {
             old.name, old.upstream
         )
     });
-    left_behind.chain(weakened_rules(before, after)).collect_cold()
+    left_behind.chain(weakened_rules(before, after)).collect()
 }
 
 /// A warning for each rule that only observes a resource which was protected before.
@@ -134,7 +133,7 @@ fn weakened_rules(before: &Config, after: &Config) -> BTreeSet<String> {
                 new.shape.as_str()
             )
         })
-        .collect_ordered()
+        .collect()
 }
 
 /// Refuses a new kind of token for a resource, because lock holders with the old kind may still be under way.
@@ -158,10 +157,10 @@ pub fn has_new_fences(before: &Config, after: &Config) -> bool {
     let fences = |config: &Config| -> HashSet<_> {
         let enforced = config.fences().filter(|fence| fence.mode == Mode::Enforce);
         let naming_keys = |fence: Fenced| {
-            let names: Vec<_> = fence.shape.parts(fence.fold_case).collect_cold();
+            let names: Vec<_> = fence.shape.parts(fence.fold_case).collect();
             (names, fence.format.as_str())
         };
-        enforced.map(naming_keys).collect_cold()
+        enforced.map(naming_keys).collect()
     };
     !fences(after).is_subset(&fences(before))
 }

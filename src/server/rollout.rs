@@ -13,7 +13,6 @@ use serde_json::Value;
 use super::agreement::{Occasion, Proposal, UNKNOWN};
 use super::declaration::{Declaration, digest_of};
 use super::succession::inherit;
-use crate::base::cold::CollectCold;
 use crate::gate::Config;
 use crate::marks::ledger::etcd::{Agent, MemberState, Objection};
 use crate::server::admin::NotReloaded;
@@ -64,7 +63,7 @@ impl Rollout {
             gate.state == MemberState::Active
                 && ["0.5.", "0.6."].iter().any(|old| gate.version.starts_with(old))
         });
-        let older: BTreeSet<_> = older.map(|gate| gate.who).collect_ordered();
+        let older: BTreeSet<_> = older.map(|gate| gate.who).collect();
         for gate in older.difference(&self.older) {
             tracing::warn!(gate, "{UNKNOWN}");
         }
@@ -119,7 +118,7 @@ impl Rollout {
         let failure = declared.err().map(|why| {
             format!("the other gates still count with this gate's earlier rules too: {why}; reload again")
         });
-        agreed.warnings.into_iter().chain(failure).collect_cold()
+        agreed.warnings.into_iter().chain(failure).collect()
     }
 }
 

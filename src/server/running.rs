@@ -26,7 +26,6 @@ use super::store::{Closer, Opened, without_memos};
 use super::systemd::Systemd;
 use super::tenure::Tenures;
 use super::{Failure, OnPause, Source, end_hold, probe};
-use crate::base::cold::CollectCold;
 use crate::decide::rules::Forgetting;
 use crate::gate::upstream::limit_connections;
 use crate::gate::{Config, Phase};
@@ -150,7 +149,7 @@ impl Running {
         });
         let ready = Arc::new(AtomicBool::new(false));
         let (order, reloads) = mpsc::channel(1);
-        let gates = Arc::new(ArcSwap::from_pointee(listeners.gates().collect_cold::<Gates>()));
+        let gates = Arc::new(ArcSwap::from_pointee(listeners.gates().collect::<Gates>()));
         let admin = Admin {
             current_keeper: Arc::clone(&current_keeper),
             agent,
@@ -251,9 +250,7 @@ impl Running {
         let outcome = match panic::catch_unwind(|| (self.source.load)(&self.source.path)) {
             Ok(Ok((config, warnings))) => {
                 let warnings = warnings.iter().map(ToString::to_string);
-                let warnings = warnings
-                    .chain(reload::warnings(&self.config, &config))
-                    .collect_cold();
+                let warnings = warnings.chain(reload::warnings(&self.config, &config)).collect();
                 self.take(runtime, config, warnings, forget_old_names)
             }
             Ok(Err(problems)) => Err(NotReloaded(problems.to_string())),
@@ -327,7 +324,7 @@ impl Running {
         self.certificates = task::spawn(Certificates::of(&config, &self.metrics).watch());
         self.roles.replace(&config, &self.metrics);
         self.effective.store(Arc::new(effective));
-        self.gates.store(Arc::new(self.listeners.gates().collect_cold()));
+        self.gates.store(Arc::new(self.listeners.gates().collect()));
         // This keeps the old rules until the cores have let go of them, so that no core has to free them.
         let _before = std::mem::replace(&mut self.config, Arc::new(config));
         runtime.block_on(async {

@@ -2,7 +2,6 @@
 
 use std::cell::LazyCell;
 
-use crate::base::cold::CollectCold;
 use crate::config::{Configured, Listener, Target};
 use crate::decide::rules::{FenceIndex, Fenced};
 use crate::gate::Settings;
@@ -38,14 +37,12 @@ pub struct Successor {
 /// The [`Successor`] for each of the new listeners `all`. Each old listener comes with the number of its rules.
 pub fn successors(all: &[One], before: &[(&Listener, usize)]) -> Vec<Successor> {
     let replaces = |one: &One| replaced_by(&one.listener, all, before.iter().map(|(old, _)| *old));
-    let replaced: Vec<Option<usize>> = all.iter().map(replaces).collect_cold();
+    let replaced: Vec<Option<usize>> = all.iter().map(replaces).collect();
     let keeps_its_rules = |at: usize| {
         let mut all = all.iter().zip(&replaced);
         all.any(|(one, replaced)| *replaced == Some(at) && one.rules >= before[at].1)
     };
-    let losers: Vec<usize> = (0..before.len())
-        .filter(|at| !keeps_its_rules(*at))
-        .collect_cold();
+    let losers: Vec<usize> = (0..before.len()).filter(|at| !keeps_its_rules(*at)).collect();
     let successor = |(one, replaced): (&One, &Option<usize>)| {
         let merged = losers.iter().copied().filter(|at| {
             let (old, new) = (before[*at].0, &one.listener);
@@ -53,28 +50,22 @@ pub fn successors(all: &[One], before: &[(&Listener, usize)]) -> Vec<Successor> 
         });
         Successor {
             replaced: *replaced,
-            predecessors: replaced.iter().copied().chain(merged).collect_cold(),
+            predecessors: replaced.iter().copied().chain(merged).collect(),
         }
     };
-    all.iter().zip(&replaced).map(successor).collect_cold()
+    all.iter().zip(&replaced).map(successor).collect()
 }
 
 /// Each of the listeners `all`, with what it takes over from the configuration `before`.
 pub fn with_successors<'a>(all: &'a [One], before: &[One]) -> Vec<(&'a One, Successor)> {
-    let before: Vec<_> = before
-        .iter()
-        .map(|old| (&*old.listener, old.rules))
-        .collect_cold();
-    all.iter().zip(successors(all, &before)).collect_cold()
+    let before: Vec<_> = before.iter().map(|old| (&*old.listener, old.rules)).collect();
+    all.iter().zip(successors(all, &before)).collect()
 }
 
 /// Gives the listeners `all` the earlier names that a reload from `before` keeps.
 pub fn inherit(all: &[One], before: &[One]) {
     for (one, Successor { predecessors, .. }) in with_successors(all, before) {
-        let earlier: Vec<_> = predecessors
-            .iter()
-            .map(|at| &*before[*at].settings)
-            .collect_cold();
+        let earlier: Vec<_> = predecessors.iter().map(|at| &*before[*at].settings).collect();
         one.settings.inherit(&earlier);
     }
 }

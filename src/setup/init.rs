@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 
 use super::draft::{Draft, shell};
 use super::stores::{self, Data};
-use crate::base::cold::CollectCold;
 use crate::base::url::Parts;
 use crate::clients::in_time;
 use crate::endpoint::{Endpoint, Reading, UrlError};
@@ -129,7 +128,7 @@ async fn check(draft: &mut Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>>
             unknown.join(", ")
         ));
     }
-    let addresses: Vec<_> = tokio::net::lookup_host(url.address()).await?.collect_cold();
+    let addresses: Vec<_> = tokio::net::lookup_host(url.address()).await?.collect();
     // The printed commands have the store's address, and run on the hosts of the job.
     if !draft.ip.is_loopback() && addresses.iter().all(|address| address.ip().is_loopback()) {
         return Err(io::Error::other(format!(

@@ -3,7 +3,6 @@
 use std::io;
 
 use super::guard::NamedGuard;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::endpoint::Endpoint;
 use crate::hold::{NoReport, OwnPort, Question, Token, leads_to};
 use crate::report::{PerTransaction, Report, Resource};
@@ -64,8 +63,8 @@ impl Place {
     /// All that the tokens can raise, at any of the gates.
     pub(crate) fn resources(&self) -> Vec<&Resource> {
         let reports = self.gates.iter().flat_map(|gate| gate.reports.iter().flatten());
-        let mut all: Vec<_> = reports.flat_map(|report| &report.resources).collect_cold();
-        all.sort_cold_by_key(|one| (&one.name, std::cmp::Reverse(one.magnitude)));
+        let mut all: Vec<_> = reports.flat_map(|report| &report.resources).collect();
+        all.sort_by_key(|one| (&one.name, std::cmp::Reverse(one.magnitude)));
         all.dedup_by_key(|one| (one.name.clone(), one.lock.clone(), one.passes_without_token));
         all
     }

@@ -5,7 +5,6 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
 use crate::base::Secret;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::cli::failed::Failed;
 use crate::cli::load_for_client;
 use crate::cli::text::plain;
@@ -76,14 +75,14 @@ impl Found {
 fn started_with<'n>(file: &Path, notes: &'n [Note]) -> Vec<&'n Note> {
     let with = |is_same: fn(&Path, &Path) -> bool| -> Vec<&Note> {
         let fitting = notes.iter().filter(|note| note.has_our_variables());
-        fitting.filter(|note| is_same(note.file(), file)).collect_cold()
+        fitting.filter(|note| is_same(note.file(), file)).collect()
     };
     let mut started = with(is_same_name);
     if started.is_empty() {
         started = with(is_same_file);
     }
     // A new child process has its parent's note for a moment.
-    started.sort_cold_by_key(|note| note.bind);
+    started.sort_by_key(|note| note.bind);
     started.dedup_by_key(|note| note.bind);
     started
 }
@@ -105,7 +104,7 @@ fn is_same_file(one: &Path, other: &Path) -> bool {
 }
 
 fn several(file: &Path, started: &[&Note]) -> Failed {
-    let addresses: Vec<String> = started.iter().map(|note| note.bind.to_string()).collect_cold();
+    let addresses: Vec<String> = started.iter().map(|note| note.bind.to_string()).collect();
     Failed::wrong(format!(
         "several gates were started with {}, with the admin addresses {}; choose one with --admin",
         plain(&file.to_string_lossy()),

@@ -26,7 +26,6 @@ pub use worker::{WorkerArgs, run as run_worker};
 
 use super::failed::Failed;
 use super::process::{self, because};
-use crate::base::cold::CollectCold;
 use output::{explain, heading, print};
 use setup::{LEASE, Lock, Server, ask_store, start_gate, start_store};
 use story::{Story, WITH_GATE, WITHOUT_GATE};
@@ -59,7 +58,7 @@ async fn play_until_signal(args: &DemoArgs) -> Result<(), Failed> {
         SignalKind::terminate(),
         SignalKind::hangup(),
     ];
-    let signals: Result<Vec<Signal>, _> = kinds.into_iter().map(signal).collect_cold();
+    let signals: Result<Vec<Signal>, _> = kinds.into_iter().map(signal).collect();
     let mut signals = signals.map_err(because("the demo can't listen for Ctrl-C"))?;
     let folder = process::make_folder("demo")?;
     // The branch that loses is dropped, and with it all processes that it has started.

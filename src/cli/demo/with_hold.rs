@@ -12,7 +12,6 @@ use super::http::Target;
 use super::output::{explain, heading, print, step};
 use super::setup::{ask_store, free_ports, write_file};
 use super::story::claim;
-use crate::base::cold::CollectCold;
 use crate::cli::failed::Failed;
 use crate::cli::process::{because, signal, start_logged, this_program, wait_for};
 
@@ -29,7 +28,7 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
     heading("The same with a real lock, and with a script that knows nothing of tokens");
     let path = std::env::var_os("PATH").unwrap_or_default();
     let is_missing = |name: &&str| !std::env::split_paths(&path).any(|folder| folder.join(name).is_file());
-    let missing: Vec<&str> = ["etcd", "curl"].into_iter().filter(is_missing).collect_cold();
+    let missing: Vec<&str> = ["etcd", "curl"].into_iter().filter(is_missing).collect();
     if !missing.is_empty() {
         explain(&format!(
             "This part needs {}, which is not installed here. docs/hold.md shows how it works.",

@@ -17,7 +17,6 @@ use self::event::{Event, Kind};
 use self::line::{Line, Time, Unread, shown};
 use self::older::Older;
 use self::timeline::Timeline;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::cli::failed::{Failed, print};
 use crate::cli::text::{plain, table};
 use crate::observe::Progress;
@@ -46,18 +45,18 @@ pub(super) fn run(arguments: &Arguments, as_json: bool) -> Result<(), Failed> {
         )));
     }
     let logs = log.iter().map(|path| LogFile::read(path, resource));
-    let mut logs = logs.collect_cold::<Result<Vec<_>, _>>()?;
-    logs.sort_cold_by_key(|log| log.span);
+    let mut logs = logs.collect::<Result<Vec<_>, _>>()?;
+    logs.sort_by_key(|log| log.span);
     let end = logs.iter().filter_map(|log| log.span).map(|(_, to)| to).max();
     let end = end.ok_or_else(|| Failed::now("the log is empty; name its rotated files too"))?;
-    let files: Vec<Value> = logs.iter().map(LogFile::json).collect_cold();
-    let timeline = Timeline::new(logs.into_iter().flat_map(|log| log.events).collect_cold(), end);
+    let files: Vec<Value> = logs.iter().map(LogFile::json).collect();
+    let timeline = Timeline::new(logs.into_iter().flat_map(|log| log.events).collect(), end);
     let events = timeline.around(*at);
     let advice = events
         .iter()
         .any(Event::is_shut_out_by_read)
         .then_some(READ_ADVICE);
-    let events: Vec<Value> = events.iter().map(Event::json).collect_cold();
+    let events: Vec<Value> = events.iter().map(Event::json).collect();
     let answer = timeline.answer(at.unwrap_or(end));
     if as_json {
         let all = json!({

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use super::change::confirm;
 use super::{Session, TIME_LIMIT, array};
-use crate::base::cold::CollectCold;
 use crate::cli::failed::{Failed, print};
 use crate::cli::text::{cell, counted};
 use crate::config::some_duration;
@@ -66,11 +65,7 @@ pub(super) fn reset(order: &Reset, session: &Session) -> Result<(), Failed> {
     let mut done = [Vec::new(), Vec::new()];
     for ((member, rows), done) in ["marks", "floors"].into_iter().zip(lists).zip(&mut done) {
         done.extend(rows.iter().filter(|row| !is_lowered(row)).cloned());
-        let names: Vec<_> = rows
-            .iter()
-            .filter(is_lowered)
-            .map(|row| &row["name"])
-            .collect_cold();
+        let names: Vec<_> = rows.iter().filter(is_lowered).map(|row| &row["name"]).collect();
         let longest = names.iter().map(|name| name.to_string().len()).max().unwrap_or(1);
         for batch in names.chunks((BATCH_BYTES / longest).clamp(1, BATCH_MAX)) {
             let timeout = format!("{}ms", order.timeout.as_millis());

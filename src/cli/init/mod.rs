@@ -14,7 +14,6 @@ use self::file::{Changed, NewFiles};
 use super::failed::{Failed, print};
 use super::store::id;
 use super::text::plain;
-use crate::base::cold::CollectCold;
 use crate::config::Problem;
 use crate::endpoint::Endpoint;
 use crate::gate::Config;
@@ -239,6 +238,6 @@ fn networks(text: &str) -> io::Result<Vec<IpNet>> {
         Ok(network) => Ok(vec![network.trunc()]),
         Err(_) => Ok(std::net::ToSocketAddrs::to_socket_addrs(&(text.trim(), 0))?
             .map(|address| address.ip().into())
-            .collect_cold()),
+            .collect()),
     }
 }

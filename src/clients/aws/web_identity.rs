@@ -17,7 +17,6 @@ use tokio::time::timeout;
 
 use super::answer::{Answer, Cause};
 use crate::base::Secret;
-use crate::base::cold::CollectCold;
 use crate::base::percent::encoded;
 use crate::clients::xml::xml_element;
 use crate::net::{ClientFiles, ClientTls, Stream, Unfit, ask, dial, task};
@@ -163,7 +162,7 @@ fn read(answer: &Response<Bytes>, token: &str) -> Result<Credentials, Cause> {
         return Err(Cause::Refused(format!(
             "{}{}",
             answer.status(),
-            said.collect_cold::<String>()
+            said.collect::<String>()
         )));
     }
     let [access_key, secret_key, session_token, expiration] =
@@ -182,11 +181,11 @@ fn read(answer: &Response<Bytes>, token: &str) -> Result<Credentials, Cause> {
 fn without_token(text: &str, token: &str) -> String {
     let text = text.replace(token, HIDDEN).replace(&encoded(token), HIDDEN);
     let printable = text.chars().map(|c| if c.is_ascii_graphic() { c } else { ' ' });
-    let mut line: String = printable.take(SHOWN_MAX).collect_cold();
+    let mut line: String = printable.take(SHOWN_MAX).collect();
     let is_piece = |at: &usize| token.contains(&line[*at..][..PIECE]);
     let pieces: Vec<_> = (0..line.len().saturating_sub(PIECE - 1))
         .filter(is_piece)
-        .collect_cold();
+        .collect();
     for at in pieces {
         line.replace_range(at..at + PIECE, &"*".repeat(PIECE));
     }

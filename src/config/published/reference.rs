@@ -7,7 +7,6 @@
 use std::collections::HashMap;
 use std::fmt::Write;
 
-use crate::base::cold::CollectCold;
 use crate::config::listener::{ProtocolEntry, keys_of};
 use crate::config::reader::key_path;
 use crate::config::root_keys;
@@ -88,7 +87,7 @@ impl Tables {
             let cells = format!("{value} | {} | {}", default(key), key.text);
             Row { key: key.name, cells }
         };
-        keys.iter().map(row).collect_cold()
+        keys.iter().map(row).collect()
     }
 }
 
@@ -141,10 +140,7 @@ fn link(text: &str, title: &str) -> String {
 }
 
 fn listed(words: &[impl AsRef<str>]) -> String {
-    let words: Vec<String> = words
-        .iter()
-        .map(|word| format!("`{}`", word.as_ref()))
-        .collect_cold();
+    let words: Vec<String> = words.iter().map(|word| format!("`{}`", word.as_ref())).collect();
     words.join(", ")
 }
 

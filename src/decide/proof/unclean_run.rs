@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Case, CaseRegistry, NameId, Reach, SessionRecord, Wait};
-use crate::base::cold::CollectCold;
 use crate::decide::rules::NamePattern;
 
 /// What the store knows of such a run. The default knows nothing, so that every raise waits.
@@ -72,7 +71,7 @@ impl UncleanRun {
                 .patterns
                 .iter()
                 .map(|text| NamePattern::parse(text))
-                .collect_cold();
+                .collect();
             (reach, patterns)
         };
         let until = since + wait;
@@ -85,8 +84,8 @@ impl UncleanRun {
         };
         let unclean_run = UncleanRun {
             used: left.used,
-            reaches: left.reaches.into_iter().map(with_patterns).collect_cold(),
-            cases: left.sessions.into_iter().map(open).collect_cold(),
+            reaches: left.reaches.into_iter().map(with_patterns).collect(),
+            cases: left.sessions.into_iter().map(open).collect(),
             is_complete: left.is_complete,
             until,
         };
@@ -113,14 +112,14 @@ impl UncleanRun {
 
     pub(crate) fn settled(&self, now: Instant) -> Settled {
         Settled {
-            sessions: self.cases.iter().map(|case| case.has_settled(now)).collect_cold(),
+            sessions: self.cases.iter().map(|case| case.has_settled(now)).collect(),
             unrecorded: self.wait_for_unrecorded(None, now) == Wait::Over,
         }
     }
 
     /// The wait for writes outside of the recorded sessions.
     fn wait_for_unrecorded(&self, name: Option<&str>, now: Instant) -> Wait {
-        let reaches: Vec<&Reach> = self.reaches_of(name).collect_cold();
+        let reaches: Vec<&Reach> = self.reaches_of(name).collect();
         match self.is_complete && !reaches.is_empty() && reaches.iter().all(|reach| reach.records_sessions) {
             true => Wait::Over,
             false => Wait::timed(self.until, now),
@@ -150,11 +149,7 @@ impl UncleanRun {
 
     /// All cases but those at upstreams that are known not to reach the resource.
     fn cases_of(&self, name: Option<&str>) -> impl Iterator<Item = &Arc<Case>> {
-        let mut apart: HashSet<&str> = self
-            .reaches
-            .iter()
-            .map(|(reach, _)| &*reach.upstream)
-            .collect_cold();
+        let mut apart: HashSet<&str> = self.reaches.iter().map(|(reach, _)| &*reach.upstream).collect();
         for reach in self.reaches_of(name) {
             apart.remove(&*reach.upstream);
         }

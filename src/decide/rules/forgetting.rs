@@ -4,11 +4,11 @@
 //! `forget_after`, and after the longest of their times.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{FenceIndex, Fenced, Mode, NamePattern};
 use crate::base::TokenFormat;
-use crate::base::cold::{CollectCold, SortCold};
 
 /// A part of the name of each resource that `fencegate verify` makes for a rule with `scope: transaction`.
 pub(crate) const OF_VERIFY: &str = "fencegate-verify-";
@@ -30,7 +30,7 @@ impl PartialEq for Forgetting {
                 .all()
                 .iter()
                 .map(NamePattern::of_fence)
-                .collect_cold::<Vec<_>>()
+                .collect::<Vec<_>>()
         };
         self.passing == other.passing && patterns(self) == patterns(other)
     }
@@ -59,8 +59,8 @@ impl Forgetting {
         let enforced = fences.into_iter().filter(|fence| fence.mode == Mode::Enforce);
         let (going, mut lasting): (Vec<_>, Vec<_>) =
             enforced.partition(|fence| fence.shape.forget_after.is_some());
-        let mut passing: Vec<Passing> = going.iter().filter_map(Passing::of).collect_cold();
-        passing.sort_cold_by_key(|passing| Reverse(passing.pattern.fixed_bytes()));
+        let mut passing: Vec<Passing> = going.iter().filter_map(Passing::of).collect();
+        passing.sort_by_key(|passing| Reverse(passing.pattern.fixed_bytes()));
         let going = FenceIndex::of(going);
         lasting.retain(|fence| going.first_like(fence).is_some());
         Forgetting {
@@ -75,7 +75,8 @@ impl Forgetting {
 
     /// Each `forget_after` once.
     pub(crate) fn durations(&self) -> Vec<Duration> {
-        self.passing.iter().map(|one| one.after).collect_distinct()
+        let durations: BTreeSet<_> = self.passing.iter().map(|one| one.after).collect();
+        durations.into_iter().collect()
     }
 
     /// Each passing resource starts with exactly one of these. With `after`, each one that goes after this time.
@@ -84,8 +85,8 @@ impl Forgetting {
             .passing
             .iter()
             .filter(|one| after.is_none_or(|after| after == one.after));
-        let mut prefixes: Vec<&str> = chosen.map(|one| one.pattern.prefix()).collect_cold();
-        prefixes.sort_cold();
+        let mut prefixes: Vec<&str> = chosen.map(|one| one.pattern.prefix()).collect();
+        prefixes.sort();
         prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
         prefixes
     }

@@ -10,7 +10,6 @@ use std::sync::{Arc, OnceLock};
 use super::overlap::Renaming;
 use super::shortcuts::Shortcuts;
 use super::{Domains, Guards, RuleTerms, Rules, Scope};
-use crate::base::cold::CollectCold;
 
 /// The rules of earlier configurations, each with what became of its names. More can be added, but only
 /// while no request is fenced.
@@ -61,7 +60,7 @@ impl<R> Former<R> {
     /// Gives each of the present rules its scope, in their order.
     pub(crate) fn with_scopes(self, scopes: impl Iterator<Item = Scope>) -> Self {
         Former {
-            scopes: scopes.collect_cold(),
+            scopes: scopes.collect(),
             ..self
         }
     }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use super::index::{Demands, Index};
 use super::{Action, AnyRule, Mode, Policy};
-use crate::base::cold::CollectCold;
 
 /// What a list of rules does with the requests of an earlier list.
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +51,7 @@ pub(crate) fn covered<R: AnyRule>(rules: &[R]) -> Vec<(&R, &R)> {
         let covers = |first: usize| first < at && rules[first].covers(rule);
         Some((rule, &rules[list.index.first_cover(&list.demands[at], covers)?]))
     });
-    found.collect_cold()
+    found.collect()
 }
 
 /// For each rule, up to `most` of the rules before it that may share requests with it, in order.
@@ -66,7 +65,7 @@ pub(crate) fn earlier_overlaps<R: AnyRule>(rules: &[R], most: usize) -> impl Ite
             }
             at >= own || found.len() == most
         });
-        found.into_iter().map(|at| &rules[at]).collect_cold()
+        found.into_iter().map(|at| &rules[at]).collect()
     })
 }
 
@@ -110,7 +109,7 @@ fn is_stricter<R: AnyRule>(after: (&Side<'_, R>, Policy), before: (&Side<'_, R>,
 
 impl<'r, R: AnyRule> Indexed<'r, R> {
     fn new(rules: &'r [R]) -> Self {
-        let demands: Vec<Demands> = rules.iter().map(AnyRule::demands).collect_cold();
+        let demands: Vec<Demands> = rules.iter().map(AnyRule::demands).collect();
         Indexed {
             index: Index::new(&demands),
             rules,
@@ -125,7 +124,7 @@ impl<'r, R: AnyRule> Indexed<'r, R> {
                 .index
                 .first_cover(demands, |at| other.rules[at].covers(rule))
         })
-        .collect_cold()
+        .collect()
     }
 }
 
@@ -137,10 +136,8 @@ impl<'r, R: AnyRule> Side<'r, R> {
         });
         Side {
             list,
-            highest: highest.collect_cold(),
-            uncovered: (0..covers.len())
-                .filter(|at| covers[*at].is_none())
-                .collect_cold(),
+            highest: highest.collect(),
+            uncovered: (0..covers.len()).filter(|at| covers[*at].is_none()).collect(),
             covers,
         }
     }

@@ -13,7 +13,6 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Conn;
 use super::route::{Route, Whereabouts};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::config::{Target, Upstream, Url};
 use crate::decide::proof::{Finding, NoProof};
 use crate::net::erased::join_all_send;
@@ -94,7 +93,7 @@ impl Lookout<'_> {
         let by_name = Visit {
             server: self.server.clone(),
             is_former: false,
-            places: (0..recorded.len()).filter(is_open).collect_cold(),
+            places: (0..recorded.len()).filter(is_open).collect(),
         };
         for (place, finding) in self.visit(by_name, self.deadline, &ask).await {
             // The reason from the session's own address says more.
@@ -103,10 +102,7 @@ impl Lookout<'_> {
             }
         }
         let silent = || Finding::Unprovable(self.silent.into());
-        findings
-            .into_iter()
-            .map(|it| it.unwrap_or_else(silent))
-            .collect_cold()
+        findings.into_iter().map(|it| it.unwrap_or_else(silent)).collect()
     }
 
     /// A visit for each address that may be used, and its deadline.
@@ -114,8 +110,8 @@ impl Lookout<'_> {
         let Some((_, port)) = name_in(&self.server.url) else {
             return Vec::new();
         };
-        let mut addresses: Vec<IpAddr> = recorded.iter().flatten().copied().collect_cold();
-        addresses.sort_cold();
+        let mut addresses: Vec<IpAddr> = recorded.iter().flatten().copied().collect();
+        addresses.sort();
         addresses.dedup();
         addresses.retain(|address| self.may_use(*address, present));
         let now = Instant::now();
@@ -131,11 +127,11 @@ impl Lookout<'_> {
             let visit = Visit {
                 server: at_address(self.server, SocketAddr::new(address, port)),
                 is_former,
-                places: places.collect_cold(),
+                places: places.collect(),
             };
             (visit, deadline)
         };
-        addresses.into_iter().map(visit).collect_cold()
+        addresses.into_iter().map(visit).collect()
     }
 
     /// Whether the gate may log in at this address. Either the server there must show a certificate for the name, or
@@ -157,7 +153,7 @@ impl Lookout<'_> {
         }
         let mut found = timeout_at(deadline, ask(visit)).await.unwrap_or_default();
         found.resize(places.len(), Finding::Unprovable(self.silent.into()));
-        places.into_iter().zip(found).collect_cold()
+        places.into_iter().zip(found).collect()
     }
 }
 
@@ -190,7 +186,7 @@ pub(super) async fn addresses_of(url: &Url) -> Vec<IpAddr> {
         return Vec::new();
     };
     match timeout(LOOKUP_MAX, lookup_host(name)).await {
-        Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect_cold(),
+        Ok(Ok(addresses)) => addresses.map(|address| address.ip()).collect(),
         Ok(Err(_)) | Err(_) => Vec::new(),
     }
 }

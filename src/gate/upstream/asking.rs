@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{sleep, timeout};
 
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::config::Url;
 
@@ -150,7 +149,7 @@ impl PollError {
         text.chars()
             .filter(|letter| !letter.is_control())
             .take(200)
-            .collect_cold()
+            .collect()
     }
 }
 

@@ -20,7 +20,6 @@ pub(super) use self::known::{Known, Server};
 use self::shared::Shared;
 use super::probe::Amiss;
 use super::route::Route;
-use crate::base::cold::CollectCold;
 use crate::config::{Listener, Upstream, Url};
 use crate::marks::ledger::{MemoError, Memos};
 use crate::observe::{Metrics, UpstreamChange, UpstreamState};
@@ -173,7 +172,7 @@ impl Finding {
         server: Option<&Url>,
         troubles: impl IntoIterator<Item = String>,
     ) -> Finding {
-        let trouble = troubles.into_iter().collect_cold::<Vec<_>>().join(". ");
+        let trouble = troubles.into_iter().collect::<Vec<_>>().join(". ");
         Finding {
             state,
             server: server.cloned(),

@@ -6,7 +6,6 @@ use super::servers::Servers;
 use super::table::Table;
 use super::{CatchError, items};
 use crate::base::addresses::Addresses;
-use crate::base::cold::CollectCold;
 use crate::hold::say::say;
 
 /// The addresses of all `--direct` together.
@@ -33,7 +32,7 @@ impl Direct {
     pub(in crate::hold) fn read(lists: &[String]) -> Result<Option<Direct>, CatchError> {
         let all = lists.iter().flat_map(|list| items(list));
         let (nones, others): (Vec<_>, Vec<_>) = all.partition(|item| *item == "none");
-        let addresses: Option<Vec<_>> = others.into_iter().map(Addresses::read).collect_cold();
+        let addresses: Option<Vec<_>> = others.into_iter().map(Addresses::read).collect();
         let addresses = addresses.ok_or(CatchError::DirectForm)?;
         if !nones.is_empty() && !addresses.is_empty() {
             return Err(CatchError::NoneWithAddresses);

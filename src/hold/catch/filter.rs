@@ -8,7 +8,6 @@ use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use libc::{BPF_JEQ, BPF_JGE, BPF_JSET, c_long, c_ulong, seccomp_data, sock_filter};
 
 use super::CatchError;
-use crate::base::cold::CollectCold;
 
 type Program = Vec<sock_filter>;
 
@@ -75,7 +74,7 @@ pub(super) fn program(makes_sockets: bool) -> io::Result<Program> {
         load(offset_of!(seccomp_data, arch)),
         when(BPF_JEQ, own, &native),
         number,
-        foreign.iter().flat_map(|call| on(*call, &report)).collect_cold(),
+        foreign.iter().flat_map(|call| on(*call, &report)).collect(),
         allow,
     ]
     .concat())

@@ -5,7 +5,6 @@ use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
 
 use crate::base::addresses::{Addresses, Hosts, canonical};
-use crate::base::cold::CollectCold;
 
 pub(super) struct Servers {
     pub(super) given: Addresses,
@@ -22,7 +21,7 @@ impl Servers {
             Hosts::Name(name) if name == "localhost" => [([0_u8; 4], port).into(), ([0_u8; 16], port).into()]
                 .map(canonical)
                 .into(),
-            Hosts::Name(name) => (&**name, port).to_socket_addrs()?.map(canonical).collect_cold(),
+            Hosts::Name(name) => (&**name, port).to_socket_addrs()?.map(canonical).collect(),
             Hosts::Ip(ip) => [(*ip, port).into()].into(),
             Hosts::Network(_) | Hosts::Any => HashSet::new(),
         };

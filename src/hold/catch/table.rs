@@ -9,7 +9,6 @@ use super::old_addresses::Used;
 use super::servers::Servers;
 use super::{Catch, CatchError};
 use crate::base::addresses::{Addresses, Hosts};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::hold::via::Caught;
 use crate::wire::destination::Destination;
 
@@ -60,7 +59,7 @@ impl Table {
                 entries.push(entry);
             }
         }
-        entries.sort_cold_by_key(|entry| match entry.servers.given.hosts {
+        entries.sort_by_key(|entry| match entry.servers.given.hosts {
             Hosts::Ip(_) | Hosts::Name(_) => Reverse(Some(u8::MAX)),
             Hosts::Network(network) => Reverse(Some(network.prefix_len())),
             Hosts::Any => Reverse(None),
@@ -114,7 +113,7 @@ impl Table {
         name.name().is_some().then(|| Used {
             address,
             name: name.clone(),
-            others: others.cloned().collect_cold(),
+            others: others.cloned().collect(),
         })
     }
 

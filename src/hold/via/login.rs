@@ -1,7 +1,6 @@
 //! What `hold` puts into the login of PostgreSQL or MySQL: the token, its lock or a list, and the holder.
 
 use super::Port;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::database::Label;
 use crate::hold::presented::Presented;
 
@@ -32,8 +31,8 @@ pub(super) fn changes(
             port.term.holder().to_owned(),
         );
         return Changes {
-            removed: tokens.map(|(name, _)| name.clone()).collect_cold(),
-            added: (!has_holder).then_some(holder).into_iter().collect_cold(),
+            removed: tokens.map(|(name, _)| name.clone()).collect(),
+            added: (!has_holder).then_some(holder).into_iter().collect(),
         };
     };
     // The client's locks go with its token. If it has none in this place, they belong to another fence's token.
@@ -53,7 +52,7 @@ pub(super) fn changes(
     let list = entries.as_ref().map(|entries| {
         let kept = with(Label::Tokens).filter(|_| !replaces);
         let kept = kept.map(|(_, list)| String::from_utf8_lossy(list) + ",");
-        kept.collect_cold::<String>() + entries
+        kept.collect::<String>() + entries
     });
     let removed = with(Label::Lock).filter(|_| replaces);
     let removed = removed.chain(with(Label::Tokens).filter(|_| replaces || list.is_some()));
@@ -67,9 +66,9 @@ pub(super) fn changes(
         .into_iter()
         .filter_map(|(label, value)| Some((format!("{prefix}{}", label.word()), value?.to_owned())));
     Changes {
-        removed: removed.map(|(name, _)| name.clone()).collect_cold(),
+        removed: removed.map(|(name, _)| name.clone()).collect(),
         added: labels
             .chain([(token.to_owned(), presented.token().to_owned())])
-            .collect_cold(),
+            .collect(),
     }
 }

@@ -11,7 +11,6 @@ use memchr::memmem;
 use parking_lot::Mutex;
 use socket2::Type;
 
-use crate::base::cold::CollectCold;
 use crate::decide::rules::BY_LOCK;
 use crate::hold::presented::VARIABLES;
 use crate::hold::processes::{descendants, entries, inspect};
@@ -94,13 +93,13 @@ impl Guard {
             if has_open(own_id, inode) {
                 return None;
             }
-            let mut own: Vec<i32> = descendants().iter().map(|process| process.id).collect_cold();
+            let mut own: Vec<i32> = descendants().iter().map(|process| process.id).collect();
             own.push(own_id);
             known.ids = entries("/proc")
                 .filter_map(|entry| entry.file_name().to_str()?.parse().ok())
                 .filter(|id| !own.contains(id))
                 .filter(|&id| token_of(id).is_some_and(|token| token != self.token.as_bytes()))
-                .collect_cold();
+                .collect();
             known.found_at = Some(Instant::now());
         }
         known.ids.iter().copied().find(|&id| has_open(id, inode))

@@ -6,7 +6,6 @@ use parking_lot::Mutex;
 
 use super::refusals::printable;
 use super::{Port, Ports};
-use crate::base::cold::CollectCold;
 use crate::wire::report::Fencing;
 
 /// What is known of one `--via` or `--catch`.
@@ -61,7 +60,7 @@ impl Ports {
                 )),
             }
         });
-        doubts.collect_cold()
+        doubts.collect()
     }
 }
 

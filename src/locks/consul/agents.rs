@@ -12,7 +12,6 @@ use hyper::{Request, Response, StatusCode};
 use super::super::servers::{Members, PATIENCE_MAX, Pace, within};
 use super::super::{Trouble, variable};
 use super::url_error::ConsulUrlError;
-use crate::base::cold::CollectCold;
 use crate::base::percent::encoded;
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
@@ -54,7 +53,7 @@ impl Agents {
             Ok((host.clone(), agent))
         });
         Ok(Agents(Members::new(
-            agents.collect_cold::<Result<_, ConsulUrlError>>()?,
+            agents.collect::<Result<_, ConsulUrlError>>()?,
             ttl,
         )))
     }

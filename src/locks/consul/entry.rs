@@ -5,7 +5,6 @@ use serde_json::Value;
 
 use super::super::{LockState, Number, Trouble};
 use super::agents::Answer;
-use crate::base::cold::CollectCold;
 use crate::base::percent::encoded;
 
 /// One key. The default stands for a key that doesn't exist.
@@ -28,7 +27,7 @@ impl Entry {
         let entries = serde_json::from_slice::<Vec<Value>>(answer.body());
         match (index_of(answer), answer.status(), entries) {
             (Some(_), StatusCode::NOT_FOUND, _) => Ok(Vec::new()),
-            (Some(_), _, Ok(entries)) => Ok(entries.iter().map(Entry::of).collect_cold()),
+            (Some(_), _, Ok(entries)) => Ok(entries.iter().map(Entry::of).collect()),
             _ => Err(Trouble::Away("the answer is not a list of Consul's keys".into())),
         }
     }
@@ -79,7 +78,7 @@ pub(super) fn index_of(answer: &Answer) -> Option<u64> {
 pub(super) fn path_of(key: &str) -> String {
     format!(
         "/v1/kv/{}",
-        key.split('/').map(encoded).collect_cold::<Vec<_>>().join("/")
+        key.split('/').map(encoded).collect::<Vec<_>>().join("/")
     )
 }
 

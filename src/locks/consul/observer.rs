@@ -9,7 +9,6 @@ use super::super::servers::PATIENCE;
 use super::super::{Doing, Trouble};
 use super::agents::{Agents, Answer};
 use super::entry::{Entry, index_of, path_of};
-use crate::base::cold::CollectCold;
 use crate::base::{Token, TokenFormat};
 
 pub(super) struct ConsulObserver {
@@ -40,7 +39,7 @@ impl Observer for ConsulObserver {
             LockState::Free(None) | LockState::Unclear => None,
         };
         Some(Box::pin(async move {
-            Ok(self.read(locks).await?.into_iter().map(next).collect_cold())
+            Ok(self.read(locks).await?.into_iter().map(next).collect())
         }))
     }
 
@@ -56,18 +55,16 @@ impl Observer for ConsulObserver {
             let known = std::mem::take(&mut self.index);
             let answer = self.list_after(prefix, known).await?;
             let entries = Entry::all(&answer)?.into_iter();
-            let mut states: Vec<_> = entries
-                .map(|entry| (entry.key.clone(), entry.state()))
-                .collect_cold();
+            let mut states: Vec<_> = entries.map(|entry| (entry.key.clone(), entry.state())).collect();
             // The list also lacks the keys that the gate may not read. A question for one key fails then.
-            let listed: HashSet<String> = states.iter().map(|(lock, _)| lock.clone()).collect_cold();
+            let listed: HashSet<String> = states.iter().map(|(lock, _)| lock.clone()).collect();
             for lock in self.held.difference(&listed) {
                 states.push((lock.clone(), self.state_of(lock).await?));
             }
             let held = states
                 .iter()
                 .filter(|(_, state)| matches!(state, LockState::Held(_)));
-            self.held = held.map(|(lock, _)| lock.clone()).collect_cold();
+            self.held = held.map(|(lock, _)| lock.clone()).collect();
             self.index = index_of(&answer).filter(|index| *index >= known).unwrap_or(0);
             Ok(Changes::Some(states))
         })

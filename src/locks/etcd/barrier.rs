@@ -7,7 +7,6 @@ use super::super::Trouble;
 use super::super::barrier::{BarrierClient, Round, Seen};
 use super::EtcdLock;
 use crate::base::Moment;
-use crate::base::cold::CollectCold;
 
 impl EtcdLock {
     /// The key that opens a round.
@@ -48,9 +47,9 @@ impl BarrierClient for EtcdLock {
             revision,
             round: round.first().map(|kv| Round {
                 number: kv.create_revision().unsigned_abs(),
-                members: text(kv.value()).lines().map(str::to_owned).collect_cold(),
+                members: text(kv.value()).lines().map(str::to_owned).collect(),
             }),
-            places: places.iter().map(|kv| text(kv.key())).collect_cold(),
+            places: places.iter().map(|kv| text(kv.key())).collect(),
         })
     }
 

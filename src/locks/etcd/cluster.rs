@@ -21,7 +21,6 @@ use super::risks;
 use super::url_error::EtcdUrlError;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::clients::etcd::{self, Credentials, Login, needs_login};
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
@@ -90,7 +89,7 @@ impl Cluster {
             (format!("{kind}://{host}"), member)
         });
         Ok(Cluster {
-            members: Members::new(members.collect_cold(), ttl),
+            members: Members::new(members.collect(), ttl),
             silence_max: (ttl / 8).min(PATIENCE),
             tls: contents.map(|contents| etcd::tls(contents, None)),
             has_user: credentials.is_some(),
@@ -315,7 +314,7 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Cont
     }
     let (certificate, key) = pair.unzip();
     Ok(Contents(
-        [authority, certificate, key].into_iter().flatten().collect_cold(),
+        [authority, certificate, key].into_iter().flatten().collect(),
     ))
 }
 

@@ -13,7 +13,6 @@ use tokio::time::{sleep, timeout};
 use super::PAUSE;
 use super::cluster::Cluster;
 use super::url_error::EtcdUrlError;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::pause::Pause;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
@@ -111,7 +110,7 @@ impl EtcdElection {
         let all = Some(GetOptions::new().with_prefix());
         let mut answer = self.etcd.get(self.prefix.as_ref(), all).await?;
         let mut keys = answer.take_kvs();
-        keys.sort_cold_by_key(KeyValue::create_revision);
+        keys.sort_by_key(KeyValue::create_revision);
         Ok(Snapshot {
             cluster_id: answer.header().map_or(0, ResponseHeader::cluster_id),
             revision: answer.header().map_or(0, ResponseHeader::revision),
@@ -245,7 +244,7 @@ impl EtcdElection {
                 .with_revision(revision)
         };
         let gets = revisions.map(|revision| TxnOp::get(&*self.prefix, Some(count(revision))));
-        let txn = Txn::new().and_then(gets.collect_cold::<Vec<_>>());
+        let txn = Txn::new().and_then(gets.collect::<Vec<_>>());
         let answer = self.etcd.txn(&txn).await?;
         for response in answer.op_responses() {
             match response {
@@ -266,7 +265,7 @@ impl EtcdElection {
     }
 
     fn records_of(&self, now: &Snapshot) -> Vec<Record> {
-        now.keys.iter().map(|key| self.record_of(key)).collect_cold()
+        now.keys.iter().map(|key| self.record_of(key)).collect()
     }
 
     /// etcd's contenders also wait for the keys of an election `NAME/OTHER`, but nobody leads `NAME` with such a key.

@@ -12,7 +12,6 @@ use super::super::{Doing, Number, Trouble};
 use super::cluster::Cluster;
 use super::{PAUSE, created, oldest};
 use crate::base::Token;
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 
 pub(super) struct EtcdObserver {
@@ -32,14 +31,14 @@ impl Observer for EtcdObserver {
                 locks
                     .iter()
                     .map(|lock| oldest(&format!("{lock}/")))
-                    .collect_cold::<Vec<_>>(),
+                    .collect::<Vec<_>>(),
             );
             let answer = self.etcd.txn(&txn).await?;
             let states = answer.op_responses().into_iter().map(|response| match response {
                 TxnOpResponse::Get(get) => LockState::of(created(get.kvs()).map(number), true),
                 _ => LockState::Unclear,
             });
-            Ok(states.collect_cold())
+            Ok(states.collect())
         })
     }
 
@@ -120,7 +119,7 @@ impl EtcdObserver {
             .queues
             .iter()
             .map(|(lock, queue)| (lock.clone(), LockState::Held(number(queue[0].0))));
-        Ok(Changes::All(held.collect_cold()))
+        Ok(Changes::All(held.collect()))
     }
 
     /// Waits for the watch's next message. A watch that broke is continued after `revision`.

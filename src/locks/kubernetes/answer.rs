@@ -7,7 +7,6 @@ use serde_json::Value;
 
 use super::client::Client;
 use super::connection::cause_of;
-use crate::base::cold::CollectCold;
 use crate::locks::Trouble;
 use crate::net::HttpClient;
 
@@ -127,7 +126,7 @@ pub(super) fn message_of(status: &Value) -> String {
         .chars()
         .take(500)
         .map(|letter| if letter.is_control() { ' ' } else { letter })
-        .collect_cold()
+        .collect()
 }
 
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 20;

@@ -19,7 +19,6 @@ use super::connection::{Connection, cause_of};
 use super::credentials::Source;
 use super::record::{Record, is_name, is_namespace, version_of};
 use super::url_error::KubernetesUrlError;
-use crate::base::cold::CollectCold;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::servers::within;
 use crate::locks::{Trouble, variable};
@@ -196,7 +195,7 @@ impl Api {
                 }
                 self.attempt(verb, rest, body).await
             })
-            .collect_cold();
+            .collect();
         let first = async { attempts.next().await.expect("there are attempts") };
         within((self.pace * (ATTEMPTS + 1)).max(CALL_MIN), first).await
     }

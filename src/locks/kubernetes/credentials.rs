@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use http::Uri;
 
 use super::kubeconfig::{Cluster, Kubeconfig, KubeconfigError, Named, User, data_or_file};
-use crate::base::cold::CollectCold;
 use crate::endpoint::{variable, variable_os};
 
 /// Where the settings are. After the first [`Source::load`] it names one context, so that
@@ -82,10 +81,10 @@ fn find(kubeconfig: Option<&Path>, context: Option<&str>) -> Result<Source, Cred
         (Some(file), ..) => vec![file.into()],
         (None, Some(list), _) => std::env::split_paths(&list)
             .filter(|file| file.exists())
-            .collect_cold(),
+            .collect(),
         (None, None, home) => {
             let file = home.map(|home| Path::new(&home).join(".kube/config"));
-            file.into_iter().filter(|file| file.exists()).collect_cold()
+            file.into_iter().filter(|file| file.exists()).collect()
         }
     };
     let all = Kubeconfig::read(&files)?;

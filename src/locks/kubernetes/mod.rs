@@ -22,7 +22,6 @@ pub(super) use self::url_error::KubernetesUrlError;
 use super::naming::Naming;
 use super::{Service, ServiceUrl, service_of};
 use crate::base::TokenFormat;
-use crate::base::cold::CollectCold;
 use crate::endpoint::lock_url::Form;
 
 pub(super) const SERVICE: Service = Service {
@@ -42,7 +41,7 @@ pub(super) const SERVICE: Service = Service {
 impl ServiceUrl {
     /// Refuses the key `lock` if its fixed text fits the name of no Lease. Other services take any name.
     pub(crate) fn check_lease_names(&self, pattern: &str) -> Result<(), KubernetesUrlError> {
-        let fixed: Vec<&str> = pattern.split(['{', '}']).step_by(2).collect_cold();
+        let fixed: Vec<&str> = pattern.split(['{', '}']).step_by(2).collect();
         let is_kubernetes = service_of(&self.text).is_ok_and(|service| service.form == Form::Namespace);
         match is_kubernetes && !record::is_name(&fixed.join("a")) {
             true => Err(KubernetesUrlError::Pattern),

@@ -5,7 +5,6 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::base::cold::CollectCold;
 use crate::locks::Trouble;
 
 /// A Lease after one write.
@@ -95,7 +94,7 @@ pub(super) fn version_of(object: &Value) -> Result<u64, Trouble> {
     };
     let is_decimal = !text.starts_with('0') && text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|_| is_decimal).ok_or_else(|| {
-        let shown: String = text.chars().take(50).collect_cold();
+        let shown: String = text.chars().take(50).collect();
         Trouble::Refused(format!(
             "the resourceVersion {shown:?} is no decimal number of 64 bits, so it can't be a token; use another lock \
              service with this cluster"

@@ -4,8 +4,6 @@
 use granit_parser::{Event, Options, Parser, ScalarStyle};
 use serde_json::{Map, Value};
 
-use crate::base::cold::CollectCold;
-
 /// Keys without a value are left out. Scalars stay texts, so that a name can be `007`. Only below the key `extension`,
 /// whose value a plugin gets, are there numbers and booleans.
 pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
@@ -29,10 +27,7 @@ pub(super) fn documents(text: &str) -> Option<Vec<Value>> {
         }
         reader.events.push(event);
     }
-    roots
-        .iter_mut()
-        .map(|at| reader.value(at, 0, false))
-        .collect_cold()
+    roots.iter_mut().map(|at| reader.value(at, 0, false)).collect()
 }
 
 struct Reader<'t> {
@@ -85,7 +80,7 @@ impl Reader<'_> {
         *at += 1;
         let merged = match map.remove("<<") {
             Some(Value::Array(several)) => several,
-            one => one.into_iter().collect_cold(),
+            one => one.into_iter().collect(),
         };
         for other in merged {
             for (key, value) in other.as_object()? {

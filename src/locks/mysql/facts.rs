@@ -3,7 +3,6 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use crate::base::cold::CollectCold;
 use crate::locks::sql::{Role, loses_numbers};
 
 /// The answers to [`VARIABLES`] and [`STATUS`]. Each server knows only some of the names.
@@ -13,7 +12,7 @@ impl Facts {
     pub(crate) fn new(all: impl Iterator<Item = (String, String)>) -> Facts {
         Facts(
             all.map(|(name, value)| (name.to_ascii_lowercase(), value))
-                .collect_cold(),
+                .collect(),
         )
     }
 

@@ -19,7 +19,6 @@ use super::login::Login;
 use super::settings::{Place, Settings};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::locks::observer::{LockState, replica};
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::within;
@@ -198,7 +197,7 @@ impl sql::Session for Session {
             .iter()
             .enumerate()
             .map(|(at, lock)| format!(" UNION ALL SELECT {at}, {}", self.with(STATE, lock)));
-        let statement = format!("{primary}{}", each.collect_cold::<String>());
+        let statement = format!("{primary}{}", each.collect::<String>());
         let mut rows = self.link.rows::<(Option<usize>, u64, bool)>(statement).await;
         if lacks_table(&rows) {
             rows = self.link.rows(primary).await;
@@ -255,7 +254,7 @@ impl Session {
 
     /// Fills in the name of a lock. In hex digits it needs no escapes, whatever the character set is.
     fn with(&self, statement: &str, lock: &str) -> String {
-        let digits: String = lock.bytes().map(|byte| format!("{byte:02X}")).collect_cold();
+        let digits: String = lock.bytes().map(|byte| format!("{byte:02X}")).collect();
         let name = format!("CONVERT(CONVERT(X'{digits}' {}", self.facts.conversion());
         let statement = statement.replace("{row}", ROW).replace("{clock}", CLOCK);
         statement
@@ -283,7 +282,7 @@ impl Link {
 
     async fn rows<T: FromRow>(&mut self, statement: String) -> Result<Vec<T>, Error> {
         let read = |row| T::from_row_opt(row).map_err(|error| DriverError::FromRow { row: error.0 }.into());
-        self.query(statement).await?.into_iter().map(read).collect_cold()
+        self.query(statement).await?.into_iter().map(read).collect()
     }
 
     async fn query(&mut self, statement: String) -> Result<Vec<Row>, Error> {

@@ -16,7 +16,6 @@ use super::naming::Naming;
 use super::sql::{Members, SqlLock};
 use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
-use crate::base::cold::CollectCold;
 use crate::endpoint::lock_url::{Form, LockUrl};
 
 pub(super) const SERVICE: Service = Service {
@@ -40,7 +39,7 @@ fn lock(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlL
         .iter()
         .map(|place| Host::new(&settings, place, ttl));
     let members = Members {
-        all: hosts.collect_cold::<Result<_, _>>()?,
+        all: hosts.collect::<Result<_, _>>()?,
         ttl,
         takes_first: settings.is_original,
     };

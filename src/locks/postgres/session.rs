@@ -14,7 +14,6 @@ use super::server::Server;
 use super::settings::{Place, Settings};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::clients::postgres::Connection;
 use crate::locks::observer::{LockState, replica};
 use crate::locks::obstacle::{Obstacle, Progress};
@@ -236,14 +235,14 @@ impl Session {
     }
 
     async fn states(&self, locks: &[String]) -> Result<Vec<LockState>, Error> {
-        let keys: Vec<Option<i64>> = locks.iter().map(|lock| lock.parse().ok()).collect_cold();
+        let keys: Vec<Option<i64>> = locks.iter().map(|lock| lock.parse().ok()).collect();
         let client = self.client();
         let rows = client
             .query_typed(STATES, &[(&locks, Type::TEXT_ARRAY), (&keys, Type::INT8_ARRAY)])
             .await?;
         let number = |last: i64| Number::of(last.unsigned_abs());
         let state = |row: &Row| LockState::of(row.get::<_, Option<i64>>(0).map(number), row.get(1));
-        Ok(rows.iter().map(state).collect_cold())
+        Ok(rows.iter().map(state).collect())
     }
 
     /// Waits until a number could be committed, or another session has the lock. Returns how long a commit took.

@@ -8,7 +8,6 @@ use tokio::time::{Instant, timeout};
 
 use super::errors::{check, meaning};
 use super::target::{Access, Login};
-use crate::base::cold::CollectCold;
 use crate::clients::redis::replies::info_fields;
 use crate::clients::redis::{Connection, NoReply};
 use crate::locks::Trouble;
@@ -181,11 +180,7 @@ impl Info {
     pub(super) fn of(info: &Value) -> Info {
         let info = text(info).unwrap_or_default();
         let pairs = info_fields(&info);
-        Info(
-            pairs
-                .map(|(name, value)| (name.into(), value.into()))
-                .collect_cold(),
-        )
+        Info(pairs.map(|(name, value)| (name.into(), value.into())).collect())
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
@@ -207,7 +202,7 @@ impl Info {
 }
 
 pub(super) fn command(words: &[&str]) -> Command {
-    words.iter().map(|word| (*word).to_owned()).collect_cold()
+    words.iter().map(|word| (*word).to_owned()).collect()
 }
 
 pub(super) fn text(reply: &Value) -> Option<String> {

@@ -12,7 +12,6 @@ use super::link::{command, text};
 use super::node::Node;
 use super::target::Access;
 use super::views::View;
-use crate::base::cold::CollectCold;
 use crate::locks::Trouble;
 
 pub(super) struct Monitors {
@@ -60,7 +59,7 @@ impl Monitors {
 
     /// Asks all for the primary of this slot, until it is certain or the rest is silent.
     pub(super) async fn find(&mut self, slot: u16) -> Result<Consensus, Trouble> {
-        let (all, master): (Vec<_>, _) = (self.all.values().cloned().collect_cold(), self.master.clone());
+        let (all, master): (Vec<_>, _) = (self.all.values().cloned().collect(), self.master.clone());
         let mut answers = ask_each(&all, Unneeded::Dropped, move |node| async move {
             match master {
                 Some(master) => ask_sentinel(&node, &master).await,
@@ -86,7 +85,7 @@ impl Monitors {
             &views
                 .into_iter()
                 .flat_map(|view| view.monitors)
-                .collect_cold::<Vec<_>>(),
+                .collect::<Vec<_>>(),
         );
         Ok(finding)
     }
@@ -97,7 +96,7 @@ fn consensus(views: &[View]) -> Option<Consensus> {
     let confirming = views
         .iter()
         .filter(|other| other.confirms && other.primary_id == view.primary_id);
-    let confirming: HashSet<&str> = confirming.map(|view| &*view.monitor).collect_cold();
+    let confirming: HashSet<&str> = confirming.map(|view| &*view.monitor).collect();
     let voters = views.iter().map(|view| view.voters).max()?;
     let is_certain = confirming.len() >= voters.div_ceil(2);
     Some(Consensus { view, is_certain })

@@ -12,7 +12,6 @@ use super::target::Access;
 use super::views::own_id;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::locks::Trouble;
 use crate::net::{ClientTls, Watched};
 use crate::wire::resp::Value;
@@ -138,7 +137,7 @@ async fn more_facts(link: &mut Link, facts: &Info) -> Result<Info, Trouble> {
     let settings = settings.iter().map(|name| command(&["CONFIG", "GET", name]));
     let nodes = (!facts.is("cluster_enabled", "0")).then(|| command(&["CLUSTER", "NODES"]));
     let mut more = Info::default();
-    for reply in link.ask(&settings.chain(nodes).collect_cold::<Vec<_>>()).await? {
+    for reply in link.ask(&settings.chain(nodes).collect::<Vec<_>>()).await? {
         for pair in reply.list().chunks_exact(2) {
             more.0.extend(text(&pair[0]).zip(text(&pair[1])));
         }

@@ -21,7 +21,6 @@ use super::settings::Risks;
 use super::target::Target;
 use super::url_error::RedisUrlError;
 use super::{Servers, hedge_delay};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::{LockState, Observer, replica};
 use crate::locks::warnings::warn;
@@ -85,7 +84,7 @@ impl Observer for RedisObserver {
             let state = |(lock, seen): (&String, Option<Seen>)| {
                 seen.map_or(LockState::Unclear, |seen| self.state(lock, &seen))
             };
-            Ok(locks.iter().zip(all).map(state).collect_cold())
+            Ok(locks.iter().zip(all).map(state).collect())
         })
     }
 
@@ -128,7 +127,7 @@ async fn look_at_one(primary: &mut Primary, locks: &[String]) -> Result<Vec<Opti
         if !is_cluster && !is_from_primary(primary, role).await? {
             continue;
         }
-        let all: Vec<_> = outcomes.into_iter().map(seen).collect_cold();
+        let all: Vec<_> = outcomes.into_iter().map(seen).collect();
         let is_refused = |seen: &&Result<_, _>| matches!(seen, Err(Trouble::Refused(_)));
         let trouble = all
             .iter()
@@ -137,7 +136,7 @@ async fn look_at_one(primary: &mut Primary, locks: &[String]) -> Result<Vec<Opti
         if let Some(Err(trouble)) = trouble {
             return Err(trouble.clone());
         }
-        let mut all: Vec<_> = all.into_iter().map(Result::ok).collect_cold();
+        let mut all: Vec<_> = all.into_iter().map(Result::ok).collect();
         read_hashes(primary, locks, &mut all).await;
         return Ok(all);
     }
@@ -158,7 +157,7 @@ fn questions(locks: &[String], needs_one_slot: bool) -> Vec<Question> {
             command(&["EXISTS", lock]),
         ],
     });
-    [role].into_iter().chain(keys).collect_cold()
+    [role].into_iter().chain(keys).collect()
 }
 
 /// Finds the holders with `redisson=true`. It asks only about keys that are no strings, so other locks need
@@ -239,16 +238,16 @@ async fn look_at_most(redlock: &Redlock, locks: &[String]) -> Result<Vec<Option<
     if all.len() < redlock.majority() {
         return Err(redlock.why_too_few(troubles));
     }
-    let of_lock = |at: usize| all.iter().filter_map(|seen| seen[at].clone()).collect_cold();
+    let of_lock = |at: usize| all.iter().filter_map(|seen| seen[at].clone()).collect();
     Ok((0..locks.len())
         .map(|at| agreed(of_lock(at), redlock.majority()))
-        .collect_cold())
+        .collect())
 }
 
 /// The key on which most servers agree, with the highest number that most servers have reached. A holder
 /// writes its number to most servers, and only a server that answered too late to count can have a higher one.
 fn agreed(mut seen: Vec<Seen>, majority: usize) -> Option<Seen> {
-    seen.sort_cold();
+    seen.sort();
     let most = seen
         .chunk_by(|a, b| a.key == b.key)
         .find(|same| same.len() >= majority)?;

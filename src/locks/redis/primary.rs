@@ -19,7 +19,6 @@ use super::settings::{self, Risks};
 use super::target::{Access, Kind, Target};
 use super::views::{View, named_by};
 use crate::base::Moment;
-use crate::base::cold::CollectCold;
 use crate::locks::Trouble;
 use crate::wire::resp::Value;
 
@@ -68,7 +67,7 @@ impl Primary {
             nodes: home
                 .iter()
                 .map(|node| (node.address.clone(), Arc::clone(node)))
-                .collect_cold(),
+                .collect(),
             home,
             owners: HashMap::new(),
             last: None,
@@ -185,15 +184,13 @@ impl Primary {
                 "the servers send the client from one to the next".into(),
             ))
         };
-        let mut outcomes: Vec<Outcome> = questions.iter().map(|_| lost()).collect_cold();
-        let mut open: Vec<Open> = (0..questions.len())
-            .map(|at| Open { at, asking: None })
-            .collect_cold();
+        let mut outcomes: Vec<Outcome> = questions.iter().map(|_| lost()).collect();
+        let mut open: Vec<Open> = (0..questions.len()).map(|at| Open { at, asking: None }).collect();
         for _ in 0..HOPS_MAX {
             let Some(first) = open.first() else { break };
             let home = match self.home(questions[first.at].slot).await {
                 Ok(home) => home,
-                Err(trouble) => return questions.iter().map(|_| Err(trouble.clone())).collect_cold(),
+                Err(trouble) => return questions.iter().map(|_| Err(trouble.clone())).collect(),
             };
             let mut groups = BTreeMap::<String, Vec<Open>>::new();
             for one in open.drain(..) {
@@ -219,10 +216,7 @@ impl Primary {
         group: Vec<Open>,
         outcomes: &mut [Outcome],
     ) -> Vec<Open> {
-        let commands: Vec<Command> = group
-            .iter()
-            .flat_map(|one| one.commands(questions))
-            .collect_cold();
+        let commands: Vec<Command> = group.iter().flat_map(|one| one.commands(questions)).collect();
         let (mut replies, sent_at) = match self.ask_node(node, questions[group[0].at].slot, &commands).await {
             Ok(Some(answer)) => (answer.replies.into_iter(), answer.sent_at),
             Ok(None) => {
@@ -232,7 +226,7 @@ impl Primary {
                         at: one.at,
                         asking: None,
                     })
-                    .collect_cold();
+                    .collect();
             }
             Err(trouble) => {
                 group
@@ -246,10 +240,7 @@ impl Primary {
         for one in group {
             let Question { slot, commands } = &questions[one.at];
             let skipped = usize::from(one.asking.is_some());
-            let replies: Vec<Value> = commands
-                .iter()
-                .filter_map(|_| replies.nth(skipped))
-                .collect_cold();
+            let replies: Vec<Value> = commands.iter().filter_map(|_| replies.nth(skipped)).collect();
             must_pause |= replies[0].has_code("TRYAGAIN");
             again.extend(self.redirected(one.at, node, *slot, &replies[0]));
             outcomes[one.at] = Ok((Arc::clone(node), Answer { replies, sent_at }));
@@ -405,7 +396,7 @@ impl Open {
         let commands = questions[self.at].commands.iter();
         commands
             .flat_map(|command| asking().chain([command.clone()]))
-            .collect_cold()
+            .collect()
     }
 }
 

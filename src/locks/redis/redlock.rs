@@ -16,7 +16,6 @@ use super::keys::{Locker, Owner, Reply, Script};
 use super::primary::Primary;
 use super::target::Target;
 use crate::base::Moment;
-use crate::base::cold::CollectCold;
 use crate::locks::Trouble;
 use crate::locks::warnings::warn;
 
@@ -41,7 +40,7 @@ impl Redlock {
     pub(super) fn new(target: &Target) -> Redlock {
         let server = |host| Arc::new(Mutex::new(Primary::new(target, host)));
         Redlock {
-            servers: target.hosts.chunks(1).map(server).collect_cold(),
+            servers: target.hosts.chunks(1).map(server).collect(),
             hedge_delay: target.access.hedge_delay,
         }
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::url_error::RedisUrlError;
-use crate::base::cold::CollectCold;
 use crate::base::url::{Host, Parts, is_secret};
 use crate::endpoint::lock_url::{Form, LockUrl, name_in};
 use crate::endpoint::options::{Options, flag};
@@ -179,7 +178,7 @@ fn hosts(url: &LockUrl, are_sentinels: bool, options: &mut Options) -> Result<Ve
         return Err(RedisUrlError::Host);
     }
     let port = if are_sentinels { 26379 } else { 6379 };
-    Ok(hosts.iter().map(|host| host.address(port)).collect_cold())
+    Ok(hosts.iter().map(|host| host.address(port)).collect())
 }
 
 fn kind_of(hosts: &[String], is_cluster: bool) -> Result<Kind, RedisUrlError> {
@@ -199,7 +198,7 @@ fn database(path: &str, options: &mut Options) -> Result<u32, RedisUrlError> {
     let mut numbers = all
         .iter()
         .map(|text| text.parse())
-        .collect_cold::<Result<Vec<u32>, _>>()
+        .collect::<Result<Vec<u32>, _>>()
         .map_err(|_| RedisUrlError::Path)?;
     numbers.dedup();
     match numbers[..] {

@@ -1,7 +1,6 @@
 //! What one sentinel, or one node of a cluster, says about the primary of a lock. Pure.
 
 use super::link::text;
-use crate::base::cold::CollectCold;
 use crate::base::url::Host;
 use crate::clients::redis::replies::{Instance, address, primary_address};
 use crate::wire::resp::Value;
@@ -42,7 +41,7 @@ impl View {
         Some(View {
             monitor: text(id).unwrap_or_else(|| address.to_owned()),
             voters: about.voters.unwrap_or(1),
-            monitors: others.chain([address.to_owned()]).collect_cold(),
+            monitors: others.chain([address.to_owned()]).collect(),
             primary_id: primary.clone(),
             primary,
             epoch: about.epoch.unwrap_or(0),
@@ -53,7 +52,7 @@ impl View {
 
     /// Reads the reply to `CLUSTER NODES` of the node at `address`.
     pub(super) fn of_cluster(address: &str, nodes: &str, slot: u16) -> Option<View> {
-        let lines: Vec<_> = lines(nodes).collect_cold();
+        let lines: Vec<_> = lines(nodes).collect();
         let own = lines.iter().find(|line| line.is("myself"))?;
         let owners = lines.iter().filter(|line| has_slot(line.slots(), slot));
         let primary = owners.max_by_key(|line| line.epoch)?;
@@ -69,7 +68,7 @@ impl View {
         Some(View {
             monitor: own.id.to_owned(),
             voters: lines.iter().filter(|line| is_voter(line)).count(),
-            monitors: lines.iter().filter_map(address_of).collect_cold(),
+            monitors: lines.iter().filter_map(address_of).collect(),
             primary: address_of(primary)?,
             primary_id: primary.id.to_owned(),
             epoch: primary.epoch?,

@@ -8,7 +8,6 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Member, Role, Session};
-use crate::base::cold::CollectCold;
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
 use crate::locks::warnings::warn;
@@ -61,8 +60,8 @@ impl<M: Member> Members<M> {
     async fn ask_all(&self, name: &str) -> Vec<Answer<M>> {
         let began = Instant::now();
         let numbered = async |(at, member): (usize, &M)| (at, ask(member, name).await);
-        let mut asking: FuturesUnordered<_> = self.all.iter().enumerate().map(numbered).collect_cold();
-        let mut answers: Vec<Option<Answer<M>>> = self.all.iter().map(|_| None).collect_cold();
+        let mut asking: FuturesUnordered<_> = self.all.iter().enumerate().map(numbered).collect();
+        let mut answers: Vec<Option<Answer<M>>> = self.all.iter().map(|_| None).collect();
         let mut end = None;
         while !matches!(answers[0], Some(Err(Trouble::Refused(_)))) {
             let next = match end {
@@ -79,7 +78,7 @@ impl<M: Member> Members<M> {
         answers
             .into_iter()
             .map(|answer| answer.unwrap_or_else(silent))
-            .collect_cold()
+            .collect()
     }
 
     fn choose(&self, answers: Vec<Answer<M>>) -> Found<M::Session> {

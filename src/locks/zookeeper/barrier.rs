@@ -13,7 +13,6 @@ use super::queue::{MARKERS, line_of, split};
 use super::{Ensemble, folder, trouble_of};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::locks::barrier::{BarrierClient, Round, Seen};
 use crate::locks::obstacle::Progress;
 use crate::locks::{ASK_AGAIN, LockClient, Number, Taken, Trouble};
@@ -49,7 +48,7 @@ impl ZookeeperBarrier {
         let members: Vec<String> = String::from_utf8_lossy(&members)
             .lines()
             .map(str::to_owned)
-            .collect_cold();
+            .collect();
         Ok(Seen {
             revision: stat.version.into(),
             round: (!members.is_empty()).then_some(Round {

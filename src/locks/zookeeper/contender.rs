@@ -13,7 +13,6 @@ use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, folder};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::locks::warnings::warn;
 use crate::locks::{Trouble, owner};
 use crate::net::erased::join_all;
@@ -164,7 +163,7 @@ impl Contender {
             MultiWriteResult::Create { path, .. } => Some(path.rsplit_once('/')?.1.to_owned()),
             _ => None,
         };
-        Ok(made?.into_iter().filter_map(name).collect_cold())
+        Ok(made?.into_iter().filter_map(name).collect())
     }
 
     fn is_whole(&self, nodes: &[String]) -> bool {
@@ -202,7 +201,7 @@ impl Contender {
     /// Removes the nodes of this session that a repeated request has added to the line.
     pub(super) async fn tidy(&self, session: &Session, line: &[String]) -> Result<bool, Trouble> {
         let is_surplus = |node: &&String| node.starts_with(&start_of(session)) && !self.place.contains(node);
-        let surplus: Vec<String> = line.iter().filter(is_surplus).cloned().collect_cold();
+        let surplus: Vec<String> = line.iter().filter(is_surplus).cloned().collect();
         if !surplus.is_empty() {
             let delete = async |link: &Link| self.delete(&link.client, &surplus).await;
             session.ask(&self.path, delete).await?;
@@ -291,14 +290,11 @@ impl Contender {
         deleted
             .into_iter()
             .filter(|deleted| *deleted != Err(Error::NoNode))
-            .collect_cold()
+            .collect()
     }
 
     fn paths_of(&self, nodes: &[String]) -> Vec<String> {
-        nodes
-            .iter()
-            .map(|node| format!("{}/{node}", self.path))
-            .collect_cold()
+        nodes.iter().map(|node| format!("{}/{node}", self.path)).collect()
     }
 }
 

@@ -15,7 +15,6 @@ use super::listing::{Listing, complete};
 use super::queue::split;
 use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, ZookeeperUrlError, is_node_name};
-use crate::base::cold::CollectCold;
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::servers::{PATIENCE, within};
 use crate::locks::succession::{Record, Succession};
@@ -166,7 +165,7 @@ impl ZookeeperElection {
         };
         let (events, listing, records) = session.ask(path, read).await?;
         let records = records.into_iter().map(|record| self.recognize(record));
-        Ok((events, listing, records.collect_cold()))
+        Ok((events, listing, records.collect()))
     }
 
     fn go_on(&mut self, events: Events, listing: Listing) {

@@ -2,7 +2,6 @@
 
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Error, Permission};
 
-use crate::base::cold::CollectCold;
 use crate::net::erased::join_all;
 
 /// Makes what is missing of `path`. ZooKeeper removes a container when it is empty, as it does with Curator's.
@@ -36,7 +35,7 @@ async fn plan<'a>(
     has_login: bool,
 ) -> Result<(Vec<&'a str>, Vec<Acl>), Error> {
     let parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
-    let mut nodes: Vec<&str> = parents.chain([path]).collect_cold();
+    let mut nodes: Vec<&str> = parents.chain([path]).collect();
     let found = join_all(nodes.iter().map(|node| client.get_acl(node))).await;
     let nearest = found.iter().rposition(|acl| !matches!(acl, Err(Error::NoNode)));
     let nearest = nearest.ok_or(Error::NoNode)?;
@@ -56,7 +55,7 @@ fn inherited(above: &[Acl]) -> Vec<Acl> {
         .filter(|acl| acl.permission().has(Permission::CREATE));
     let mut acl: Vec<Acl> = makers
         .map(|acl| Acl::new(Permission::ALL, acl.auth_id().clone()))
-        .collect_cold();
+        .collect();
     let is_hidden = |acl: &Acl| acl.scheme() == "digest" && acl.id().ends_with(":x");
     if acl.is_empty() || acl.iter().any(|acl| acl.scheme() == "world" || is_hidden(acl)) {
         return vec![Acl::new(Permission::ALL, AuthId::anyone())];

@@ -20,7 +20,6 @@ use zookeeper_client::{Client, Error, MultiWriteError, SessionState};
 use super::Ensemble;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::locks::Trouble;
 use crate::locks::servers::{PATIENCE, first_answer, within};
 use crate::net::erased::join_all_send;
@@ -64,9 +63,7 @@ impl Search<'_> {
     /// Tries each member once, beginning at this place of the URL.
     pub(super) async fn run(&self, start: usize) -> Result<Link, Trouble> {
         let count = self.ensemble.hosts.len();
-        let attempts: Vec<_> = (0..count)
-            .map(|n| self.try_host((start + n) % count))
-            .collect_cold();
+        let attempts: Vec<_> = (0..count).map(|n| self.try_host((start + n) % count)).collect();
         first_answer(attempts, self.stagger).await
     }
 

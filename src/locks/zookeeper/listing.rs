@@ -7,7 +7,6 @@ use zookeeper_client::{Client, Error, Stat};
 
 use super::queue::split;
 use super::trouble_of;
-use crate::base::cold::CollectCold;
 use crate::locks::succession::Record;
 use crate::locks::warnings::warn;
 use crate::net::erased::join_all;
@@ -54,8 +53,8 @@ impl Listing {
         };
         let levels = parents.await.into_iter().chain([Ok(own)]).map(Level::of);
         Ok(Listing {
-            levels: levels.collect_cold::<Result<_, _>>()?,
-            records: names.iter().filter_map(|name| contender(name)).collect_cold(),
+            levels: levels.collect::<Result<_, _>>()?,
+            records: names.iter().filter_map(|name| contender(name)).collect(),
         })
     }
 

@@ -10,7 +10,6 @@ use super::link::Link;
 use super::queue::{Other, Queue, locks_around};
 use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, trouble_of};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::{Moment, Token};
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::warnings::warn;
@@ -46,7 +45,7 @@ impl ZookeeperObserver {
         let paths: Vec<String> = locks
             .iter()
             .map(|lock| self.sessions.ensemble.path_of(lock))
-            .collect_cold();
+            .collect();
         let read = async |link: &Link| {
             match paths.is_empty() {
                 true => link.client.sync("/").await?,
@@ -55,7 +54,7 @@ impl ZookeeperObserver {
             join_all(paths.iter().map(|path| question(link, path)))
                 .await
                 .into_iter()
-                .collect_cold()
+                .collect()
         };
         match self.sessions.open().await?.ask("/", read).await {
             // A local session ends when it has to leave its member.
@@ -103,7 +102,7 @@ impl ZookeeperObserver {
             let names = names.map(|path| &path[usize::from(!prefix.starts_with('/'))..]);
             locks.extend(names.filter(|name| name.starts_with(prefix)).map(str::to_owned));
         }
-        locks.sort_cold();
+        locks.sort();
         locks.dedup();
         Some(locks)
     }
@@ -126,7 +125,7 @@ impl Observer for ZookeeperObserver {
                 warning.inspect(|text| warn(text));
             }
             self.watch = watch;
-            Ok(queues.iter().map(state_of).collect_cold())
+            Ok(queues.iter().map(state_of).collect())
         })
     }
 
@@ -156,7 +155,7 @@ impl Observer for ZookeeperObserver {
                     let queues = self.ask_each(&locks, queue_at).await?;
                     self.watch = Some(watch);
                     return Ok(Changes::Some(
-                        locks.into_iter().zip(queues.iter().map(state_of)).collect_cold(),
+                        locks.into_iter().zip(queues.iter().map(state_of)).collect(),
                     ));
                 }
             }
@@ -178,7 +177,7 @@ async fn last_change(link: &Link, path: &str) -> Result<i64, Error> {
     let children = names
         .iter()
         .map(|name| link.client.check_stat(&format!("{path}/{name}")));
-    let children: Result<Vec<_>, _> = join_all(children).await.into_iter().collect_cold();
+    let children: Result<Vec<_>, _> = join_all(children).await.into_iter().collect();
     for node in Path::new(path).ancestors().filter_map(Path::to_str) {
         if let Some(stat) = link.client.check_stat(node).await? {
             return Ok(children?

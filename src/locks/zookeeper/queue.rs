@@ -12,7 +12,6 @@
 
 use zookeeper_client::{Client, Error, Stat};
 
-use crate::base::cold::{CollectCold, SortCold};
 use crate::locks::{LockState, Number};
 use crate::net::erased::join_all;
 
@@ -87,7 +86,7 @@ impl Queue {
             .into_iter()
             .filter(|name| place_of(name).is_none() && !is_round(name));
         let names = line.first().cloned().into_iter().chain(others).chain(leases);
-        let paths: Vec<String> = names.map(|name| format!("{path}/{name}")).collect_cold();
+        let paths: Vec<String> = names.map(|name| format!("{path}/{name}")).collect();
         let stats = join_all(paths.iter().map(|path| client.check_stat(path))).await;
         let mut queue = Queue {
             line,
@@ -190,9 +189,9 @@ pub(super) fn line_of(names: &[String]) -> Vec<String> {
     let mut line: Vec<_> = names
         .iter()
         .filter_map(|name| Some((place_of(name)?, name)))
-        .collect_cold();
-    line.sort_cold();
-    line.into_iter().map(|(_, name)| name.clone()).collect_cold()
+        .collect();
+    line.sort();
+    line.into_iter().map(|(_, name)| name.clone()).collect()
 }
 
 /// The sequence number of a node in the line.

@@ -9,7 +9,6 @@ use tokio::net::TcpStream;
 
 use super::Ensemble;
 use super::link::{Layout, Link, SHORT_SESSION};
-use crate::base::cold::CollectCold;
 use crate::locks::servers::{PATIENCE, within};
 use crate::locks::warnings::warn;
 
@@ -62,7 +61,7 @@ fn warnings(settings: &str, layout: Layout, timeout: Duration) -> Vec<String> {
             tick.as_millis()
         )
     });
-    folder.into_iter().chain(tick).collect_cold()
+    folder.into_iter().chain(tick).collect()
 }
 
 const TEMPORARY: [&str; 4] = ["/tmp/", "/dev/shm/", "/run/", "/var/run/"];

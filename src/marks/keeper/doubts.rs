@@ -15,7 +15,6 @@ use self::interrupted::Interrupted;
 use super::Fence;
 use super::active::ActiveFence;
 use super::in_use::InUse;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::{Clock, Moment};
 use crate::decide::fence::{Key, Step};
 use crate::decide::proof::{Case, CaseRegistry, Finding, UncleanRun, Wait};
@@ -175,7 +174,7 @@ impl Doubts {
             Wait::Unchecked => lost.doubts.is_empty(),
             Wait::Until(_) | Wait::Proof => false,
         };
-        let closed: Vec<LostSession> = lost.extract_if(.., is_over).collect_cold();
+        let closed: Vec<LostSession> = lost.extract_if(.., is_over).collect();
         for lost in lost.iter_mut() {
             self.share(lost);
             let has_settled = lost.case.has_settled(now);
@@ -207,7 +206,7 @@ impl Doubts {
 
     fn remove_ends(&self, lost: &LostSession) {
         let mut ends = self.ends.lock();
-        ends.sort_cold();
+        ends.sort();
         for end in lost.ends.iter().rev() {
             if let Ok(at) = ends.binary_search(end) {
                 ends.remove(at);

@@ -15,7 +15,6 @@ use super::fences::Fences;
 use super::raises::RaiseLog;
 use crate::base::Token;
 use crate::base::clock::wall_ms;
-use crate::base::cold::CollectCold;
 use crate::marks::ledger::{Audit, Floor, FloorChange, Ledger, Mark, StoreError, change_floors_now};
 use crate::net::reply::reply_channel;
 use crate::observe::Metrics;
@@ -70,11 +69,7 @@ impl FloorWriter {
             }
         }
         let stored = self.delete(&change, leaving);
-        let gone: Vec<_> = change
-            .marks
-            .iter()
-            .map(|(name, _)| Arc::clone(name))
-            .collect_cold();
+        let gone: Vec<_> = change.marks.iter().map(|(name, _)| Arc::clone(name)).collect();
         self.metrics.forgetting.marks.inc_by(gone.len() as u64);
         if stored.is_err() {
             *unstored = Some(change);

@@ -1,13 +1,12 @@
 //! The resources that this gate has joined. It leaves those that it doesn't use any more, so that their new holders
 //! need not wait for it.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use parking_lot::Mutex;
 
 use super::Keeper;
 use super::active::ActiveFence;
-use crate::base::cold::CollectCold;
 use crate::decide::fence::Key;
 use crate::decide::proof::{LOST_RESOURCES_MAX, NameId};
 use crate::marks::ledger::Presence;
@@ -26,14 +25,12 @@ impl InUse {
     /// The ids of some of these resources: as many as fit into a small record.
     pub(super) fn ids_of(&self, keys: impl Iterator<Item = Key>) -> Vec<NameId> {
         let in_use = self.0.lock();
-        let ids = keys
-            .filter_map(|key| in_use.get(&key).copied())
-            .collect_distinct();
-        ids.into_iter().take(LOST_RESOURCES_MAX).collect_cold()
+        let ids: BTreeSet<_> = keys.filter_map(|key| in_use.get(&key).copied()).collect();
+        ids.into_iter().take(LOST_RESOURCES_MAX).collect()
     }
 
     pub(super) fn keys(&self) -> Vec<Key> {
-        self.0.lock().keys().copied().collect_cold()
+        self.0.lock().keys().copied().collect()
     }
 
     pub(super) fn len(&self) -> usize {

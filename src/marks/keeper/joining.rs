@@ -10,7 +10,6 @@ use super::fences::is_away;
 use super::raises::Source;
 use super::reading::Reading;
 use super::{Ask, Fence, Keeper, LapseWaiter, Refused};
-use crate::base::cold::CollectCold;
 use crate::base::{Token, TokenFormat};
 use crate::decide::crew::{Level, Offer, Purpose, Standing, Want};
 use crate::decide::fence::{Claim, Comparison, Effects, Key};
@@ -303,7 +302,7 @@ impl Keeper {
             Err(_) => {}
         }
         // They stay registered, which keeps the outcome for them.
-        let waiting: Vec<Waker> = active.wakers(WaiterKind::Waiting).collect_cold();
+        let waiting: Vec<Waker> = active.wakers(WaiterKind::Waiting).collect();
         let deferred = active.defer(effects);
         active::rest(&mut slot);
         drop(slot);

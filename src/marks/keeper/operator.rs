@@ -11,7 +11,6 @@ use super::fences::{Fences, is_away};
 use super::joining::MarkFetch;
 use super::reading::Reading;
 use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
-use crate::base::cold::CollectCold;
 use crate::base::{Clock, Token, TokenFormat};
 use crate::decide::fence::{Claim, Step};
 use crate::marks::ledger::{Audit, AuditEntry, Floor, Mark, StoreError};
@@ -106,18 +105,16 @@ impl Keeper {
         let names = self.fences.slow_names(prefix, after, limit + 1);
         let marks = self.ledger.scan(prefix, after, limit + 1)?;
         // The first `limit + 1` of both together are also among the first `limit + 1` of each.
-        let mut found: BTreeMap<String, Option<Mark>> = names
-            .into_iter()
-            .map(|name| (name.to_string(), None))
-            .collect_ordered();
+        let mut found: BTreeMap<String, Option<Mark>> =
+            names.into_iter().map(|name| (name.to_string(), None)).collect();
         found.extend(marks.into_iter().map(|(name, mark)| (name, Some(mark))));
         let more = found.len() > limit;
-        let page: Vec<(String, Option<Mark>)> = found.into_iter().take(limit).collect_cold();
+        let page: Vec<(String, Option<Mark>)> = found.into_iter().take(limit).collect();
         // The last name that was read, also if it is filtered out below: so no name is skipped or listed
         // twice.
         let next = page.last().filter(|_| more).map(|(name, _)| name.clone());
         let views = page.into_iter().map(|(name, mark)| self.present_view(name, mark));
-        let mut fences = views.collect_cold::<Result<Vec<_>, _>>()?;
+        let mut fences = views.collect::<Result<Vec<_>, _>>()?;
         fences.retain(|view| view.highest.is_some() || view.in_flight + view.in_doubt + view.waiting > 0);
         Ok(Page { fences, next })
     }
@@ -162,7 +159,7 @@ impl Keeper {
             .iter()
             .map(|name| self.fences.view(name.to_string(), None, self.clock));
         // A fence that has come to rest meanwhile shows no token without the ledger.
-        views.filter(|view| view.highest.is_some()).collect_cold()
+        views.filter(|view| view.highest.is_some()).collect()
     }
 
     /// The latest `limit` resets, the newest first.

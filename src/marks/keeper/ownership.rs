@@ -7,7 +7,6 @@ use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
-use crate::base::cold::CollectCold;
 use crate::base::per_thread::{Apart, PerThread};
 use crate::marks::ledger::Ledger;
 
@@ -90,7 +89,7 @@ impl Ownership {
         self.lapses.fetch_add(1, Ordering::AcqRel);
         for part in self.parts.iter() {
             // A place stays taken until its waiter is dropped, which would otherwise free another waiter's place.
-            let wakers: Vec<Waker> = part.0.wakers.lock().iter().flatten().cloned().collect_cold();
+            let wakers: Vec<Waker> = part.0.wakers.lock().iter().flatten().cloned().collect();
             wakers.into_iter().for_each(Waker::wake);
         }
     }

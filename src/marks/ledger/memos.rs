@@ -14,8 +14,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::base::cold::CollectCold;
-
 /// The name of a memo.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -112,7 +110,7 @@ impl Memos {
             .get(&memo)?
             .iter()
             .map(|entry| T::deserialize(entry).ok())
-            .collect_cold()
+            .collect()
     }
 
     /// Changes the entries, and gives the result. `edit` runs again if another gate was faster, or an answer was lost.
@@ -124,8 +122,7 @@ impl Memos {
         let _turn = self.turn.lock();
         let place = self.place.describe(memo);
         let unavailable = |why: PlaceError| MemoError::Unavailable(format!("{place}: {why}"));
-        let values =
-            |entries: &[T]| -> Vec<Value> { entries.iter().map(|entry| json!(entry)).collect_cold() };
+        let values = |entries: &[T]| -> Vec<Value> { entries.iter().map(|entry| json!(entry)).collect() };
         for _ in 0..ROUNDS_MAX {
             let (text, revision) = self.place.get(memo).map_err(unavailable)?;
             let mut entries = decode(&place, text.as_deref())?;
@@ -159,10 +156,7 @@ impl Memos {
     pub(crate) fn add(&self, offered: &MemoEntries) -> Result<(), MemoError> {
         for (memo, entries) in offered {
             self.change(*memo, |held: &mut Vec<Value>| {
-                let new: Vec<_> = entries
-                    .iter()
-                    .filter(|entry| !held.contains(entry))
-                    .collect_cold();
+                let new: Vec<_> = entries.iter().filter(|entry| !held.contains(entry)).collect();
                 held.extend(new.into_iter().cloned());
             })?;
         }

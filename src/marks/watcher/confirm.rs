@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{Service, Task};
 use crate::base::Token;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::pause::Pause;
 use crate::locks::{LockState, Observer, Trouble};
 
@@ -42,7 +41,7 @@ pub async fn run(service: Arc<Service>, mut questions: mpsc::Receiver<Question>)
         }
         let _is_quiet = timeout(QUIET_MAX, questions.recv_many(&mut open, super::QUESTIONS_MAX)).await;
         open.retain(|question| !question.answer.is_closed());
-        open.sort_cold_by(|a, b| a.lock.cmp(&b.lock));
+        open.sort_by(|a, b| a.lock.cmp(&b.lock));
     }
 }
 
@@ -92,11 +91,9 @@ async fn judge(observer: &mut dyn Observer, open: &mut Vec<Question>) -> Result<
     let Some(same) = open.chunk_by(|a, b| a.lock == b.lock).next() else {
         return Ok(false);
     };
-    let (count, mut tokens): (_, Vec<Token>) = (
-        same.len(),
-        same.iter().map(|question| question.token).collect_cold(),
-    );
-    tokens.sort_cold();
+    let (count, mut tokens): (_, Vec<Token>) =
+        (same.len(), same.iter().map(|question| question.token).collect());
+    tokens.sort();
     tokens.dedup();
     let Some(judging) = observer.judge(&same[0].lock, &tokens) else {
         return Ok(false);

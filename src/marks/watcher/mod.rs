@@ -24,7 +24,6 @@ use self::confirm::Question;
 pub(crate) use self::survey::Plan;
 use self::went_back::Evidence;
 use crate::base::Token;
-use crate::base::cold::CollectCold;
 use crate::config::LockService;
 use crate::locks::{Observer, Trouble};
 use crate::marks::keeper::{CurrentKeeper, Issuers, Keeper};
@@ -232,7 +231,7 @@ impl Service {
         services
             .flat_map(|all| &all.0)
             .map(|(service, _)| Arc::clone(service))
-            .collect_cold()
+            .collect()
     }
 
     /// The sign that its tokens went back, if there is one.

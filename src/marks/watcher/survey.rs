@@ -7,7 +7,6 @@ use tokio::task::LocalSet;
 
 use super::Service;
 use crate::base::Token;
-use crate::base::cold::CollectCold;
 use crate::locks::{Changes, LockState, Observer, Trouble};
 use crate::marks::keeper::Keeper;
 use crate::marks::ledger::{Floor, StoreError};
@@ -64,10 +63,10 @@ impl Service {
         // Each mark can cost a round trip.
         let parts = resources.chunks(resources.len().div_ceil(READERS).max(1));
         std::thread::scope(|scope| {
-            let readers: Vec<_> = parts.map(|part| scope.spawn(|| read(part))).collect_cold();
+            let readers: Vec<_> = parts.map(|part| scope.spawn(|| read(part))).collect();
             let ended = readers.into_iter().map(|reader| reader.join());
             let parts = ended.map(|part| part.unwrap_or_else(|panic| resume_unwind(panic)));
-            Ok(parts.collect_cold::<Result<Vec<Marks>, StoreError>>()?.concat())
+            Ok(parts.collect::<Result<Vec<Marks>, StoreError>>()?.concat())
         })
     }
 
@@ -85,7 +84,7 @@ impl Service {
                 floor.pattern.samples().iter().all(|name| names.guard(name)),
             )
         })
-        .collect_cold()
+        .collect()
     }
 
     /// The state of each mark's lock, and the ceiling that this lock had just before.
@@ -97,7 +96,7 @@ impl Service {
         let locks: Vec<_> = marks
             .iter()
             .filter_map(|(name, _)| self.config.names.lock_of(name))
-            .collect_cold();
+            .collect();
         let mut states = Vec::new();
         for batch in locks.chunks(observer.batch_max()) {
             let ceilings = match observer.ceilings(batch) {
@@ -156,7 +155,7 @@ impl Service {
         let high = floors.into_iter().filter(|(floor, _)| floor.mark.token > lowest);
         plan.floors = high
             .map(|(floor, is_own)| (floor, is_own.then_some(lowest)))
-            .collect_cold();
+            .collect();
         Ok(plan)
     }
 }

@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{PAGE, Service, Task};
 use crate::base::Token;
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::locks::{Changes, LockState, Observer, Trouble};
 use crate::marks::keeper::{CurrentKeeper, Keeper, LockNews};
@@ -74,7 +73,7 @@ async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
             .lock()
             .values()
             .flat_map(|resources| resources.keys().cloned())
-            .collect_cold();
+            .collect();
         loop {
             let page = keeper.list(service.config.names.resource_prefix(), after.as_deref(), PAGE);
             let page = page
@@ -123,7 +122,7 @@ impl LockWatch<'_> {
                 .into_iter()
                 .for_each(|(lock, state)| self.see(lock, state)),
             Changes::All(locks) => {
-                let mut all: HashMap<_, _> = locks.into_iter().collect_cold();
+                let mut all: HashMap<_, _> = locks.into_iter().collect();
                 for lock in self
                     .guarding_locks()
                     .into_iter()
@@ -226,7 +225,7 @@ impl LockWatch<'_> {
     }
 
     fn guarding_locks(&self) -> Vec<String> {
-        self.service.guarded.lock().keys().cloned().collect_cold()
+        self.service.guarded.lock().keys().cloned().collect()
     }
 
     fn see(&mut self, lock: String, state: LockState) {

@@ -11,7 +11,6 @@ use tokio::time::sleep;
 use super::Service;
 use super::survey::above;
 use crate::base::Token;
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::locks::{LockState, Observer};
 use crate::marks::keeper::{CurrentKeeper, Keeper};
@@ -110,7 +109,7 @@ async fn look(
     let prefix = &service.prefix();
     let mut ceiling = observer.ceiling(prefix).await?;
     let scans = ceiling.is_some() && (peak.is_none() || ceiling < peak);
-    let names: Vec<_> = service.evidence.lock().suspects.keys().cloned().collect_cold();
+    let names: Vec<_> = service.evidence.lock().suspects.keys().cloned().collect();
     let mut marks = Vec::new();
     if scans || !names.is_empty() {
         let (service, keeper, mut names) = (Arc::clone(service), Arc::clone(keeper), names.clone());
@@ -144,7 +143,7 @@ async fn look(
     let before: BTreeMap<_, _> = names
         .iter()
         .filter_map(|name| evidence.suspects.remove_entry(name))
-        .collect_ordered();
+        .collect();
     for ((resource, mark), (state, own)) in marks.into_iter().zip(states) {
         let ceiling = ceiling.or(own);
         let suspect = before.get(&resource).copied().unwrap_or_default();

@@ -10,7 +10,6 @@ use x509_parser::prelude::{FromDer, ParsedExtension, X509Certificate, X509Error,
 use x509_parser::public_key::PublicKey;
 
 use super::{Like, PROVIDER};
-use crate::base::cold::CollectCold;
 use crate::net::tls_failure::{Refusal, USABLE_KEYS};
 
 pub(super) fn parsed(certificate: &[u8]) -> Result<X509Certificate<'_>, Error> {
@@ -168,7 +167,7 @@ pub(super) fn refused(certificate: &X509Certificate<'_>, cause: &str) -> Error {
         .to_string()
         .chars()
         .take(SUBJECT_CHARS_MAX)
-        .collect_cold();
+        .collect();
     CertificateError::Other(OtherError(Arc::new(Refusal(format!("{subject:?} {cause}"))))).into()
 }
 

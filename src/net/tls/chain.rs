@@ -13,7 +13,6 @@ use super::certificate::{
     limits_names, parsed, refused,
 };
 use super::{Like, PROVIDER};
-use crate::base::cold::CollectCold;
 
 /// The path begins with `own`, and ends with one of `trusted`. `sent` are the server's further certificates.
 pub(super) fn find<'a>(
@@ -85,7 +84,7 @@ impl<'a> Search<'a> {
             .filter_map(|bytes| parsed(bytes).ok())
             .filter(|issuer| issuer.subject().as_raw() == name)
             .filter(|issuer| self.path.iter().all(|used| used.as_raw() != issuer.as_raw()))
-            .collect_cold()
+            .collect()
     }
 
     /// Checks the issuer that was just added, and completes the path.
@@ -119,8 +118,7 @@ impl<'a> Search<'a> {
                 Ok(())
             };
         }
-        let mut path: Vec<CertificateDer<'_>> =
-            self.path.iter().map(|one| one.as_raw().into()).collect_cold();
+        let mut path: Vec<CertificateDer<'_>> = self.path.iter().map(|one| one.as_raw().into()).collect();
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(path.pop());
         let algorithms = PROVIDER.signature_verification_algorithms.all;

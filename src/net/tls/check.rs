@@ -14,7 +14,6 @@ use x509_parser::prelude::{GeneralName, X509Certificate};
 use super::certificate::{check_key, check_signature, limits_names, parsed, refused};
 use super::files::{Contents, system_authorities};
 use super::{Like, PROVIDER, Unfit, chain};
-use crate::base::cold::CollectCold;
 
 /// What the client checks of the server's certificate. Each level includes the one before.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -179,7 +178,7 @@ fn covers(common_name: &str, name: &ServerName<'_>) -> bool {
 }
 
 fn is_public(own: &CertificateDer<'_>, sent: &[CertificateDer<'_>], now: UnixTime) -> bool {
-    let roots: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect_cold();
+    let roots: RootCertStore = webpki_roots::TLS_SERVER_ROOTS.iter().cloned().collect();
     let algorithms = PROVIDER.signature_verification_algorithms.all;
     ParsedCertificate::try_from(own)
         .and_then(|own| verify_server_cert_signed_by_trust_anchor(&own, &roots, sent, now, algorithms))

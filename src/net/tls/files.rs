@@ -16,7 +16,6 @@ use siphasher::sip::SipHasher13;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::{Like, Unfit};
-use crate::base::cold::CollectCold;
 use crate::net::tls_failure::USABLE_KEYS;
 
 /// What the files held at one moment, each with its key in the configuration.
@@ -28,7 +27,7 @@ const FILE_BYTES_MAX: u64 = 4 << 20;
 impl Contents {
     pub fn read(files: &[(&'static str, PathBuf)]) -> Contents {
         let read = files.iter().map(|(key, path)| (*key, path.clone(), read(path)));
-        Contents(read.collect_cold())
+        Contents(read.collect())
     }
 
     /// The file of this key: its path, and its bytes or why it can't be read. `None` where the key is not

@@ -9,7 +9,6 @@ use parking_lot::{Mutex, RwLock};
 
 use super::files::Contents;
 use super::{Refreshed, Unfit, Watched};
-use crate::base::cold::CollectCold;
 
 /// The configuration in use, and what is needed to make it again.
 pub struct FromFiles<C> {
@@ -40,7 +39,7 @@ impl<C> FromFiles<C> {
         make: impl Fn(&Contents) -> Made<C> + Send + Sync + 'static,
     ) -> Result<FromFiles<C>, Unfit> {
         let named = files.into_iter().filter_map(|(key, path)| Some((key, path?)));
-        let files: Vec<_> = named.collect_cold();
+        let files: Vec<_> = named.collect();
         let contents = Contents::read(&files);
         let (config, not_after) = make(&contents)?;
         Ok(FromFiles {

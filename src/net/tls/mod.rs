@@ -30,7 +30,6 @@ pub use self::from_files::FromFiles;
 use self::from_files::Made;
 pub use self::names::names;
 use super::{Session, Stream};
-use crate::base::cold::CollectCold;
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> =
     LazyLock::new(|| Arc::new(rustls::crypto::ring::default_provider()));
@@ -164,7 +163,7 @@ fn server_config(contents: &Contents, alpn: &[&[u8]]) -> Made<ServerSetup> {
         }
     };
     let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
-    config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect_cold();
+    config.alpn_protocols = alpn.iter().map(|protocol| protocol.to_vec()).collect();
     Ok((
         ServerSetup {
             config: Arc::new(config),
@@ -192,7 +191,7 @@ impl ClientFiles {
             .by_key()
             .into_iter()
             .filter_map(|(key, path)| Some((key, path?)));
-        Contents::read(&named.collect_cold::<Vec<_>>())
+        Contents::read(&named.collect::<Vec<_>>())
     }
 
     fn by_key(self) -> [(&'static str, Option<PathBuf>); 3] {
@@ -346,7 +345,7 @@ fn client_config(contents: &Contents, check: Check, alpn: Option<&str>) -> Made<
             (config, Some(not_after))
         }
     };
-    config.alpn_protocols = alpn.into_iter().map(Into::into).collect_cold();
+    config.alpn_protocols = alpn.into_iter().map(Into::into).collect();
     Ok((config, not_after))
 }
 

@@ -6,7 +6,6 @@ use std::fmt::Write;
 use super::Settings;
 use super::answer::Answer;
 use super::request::refuse_upgrade;
-use crate::base::cold::CollectCold;
 use crate::config::{Credentials, Listener};
 use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::why::{came, origin, why};
@@ -209,7 +208,7 @@ fn note_changes(head: &RequestHead<'_, '_>, with_url: &str, lines: &mut Lines) {
     let fields = head.fields.iter().map(|field| field.name);
     let dropped: Vec<&str> = fields
         .filter(|name| !forwarded.lines().any(|line| is_named(line, name)))
-        .collect_cold();
+        .collect();
     if !dropped.is_empty() {
         lines.add("note", &format!("not forwarded: {}", dropped.join(", ")));
     }

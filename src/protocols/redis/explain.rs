@@ -10,7 +10,6 @@ use super::credentials::{TOUCHES_SECRETS, touches_secrets};
 use super::keys::Keys;
 use super::sentinel::{NO_SENTINEL, asks_for_addresses};
 use super::{Settings, interactive_control};
-use crate::base::cold::CollectCold;
 use crate::config::{Credentials, Listener};
 use crate::decide::rules::redis::{Act, Carrier, Identity, Notes, Place, RedisRules, Table, Touched, Unread};
 use crate::decide::rules::verdict::{Claims, Verdict};
@@ -27,7 +26,7 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     if asked.words.is_empty() {
         return Err("write the command and its arguments, as SET orders:1 x".into());
     }
-    let words: Vec<&[u8]> = asked.words.iter().map(|word| word.as_bytes()).collect_cold();
+    let words: Vec<&[u8]> = asked.words.iter().map(|word| word.as_bytes()).collect();
     let rules = &settings.rules;
     let mut identity = Identity::default();
     if let Some(token) = asked.token.as_deref().or(labels.tokens.as_ref().map(|_| BY_LOCK)) {

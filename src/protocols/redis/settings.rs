@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::credentials::{CredentialKeys, User};
 use super::warnings::{warning_about_name, warning_in_rule};
-use crate::base::cold::CollectCold;
 use crate::base::url::Host;
 use crate::config::{
     Choice, Configured, Count, Cover, Credentials, File, Flag, Form, FormatKeys, Lint, Linted, List,
@@ -282,7 +281,7 @@ impl RuleKeys {
         let keys = self.r#match.keys.as_ref();
         let fences = fences.into_iter().filter_map(|fence| fence.build(reader, keys));
         Some(ReadRule {
-            fences: fences.collect_cold(),
+            fences: fences.collect(),
             terms: self.terms.clone(),
             keys: self,
         })
@@ -386,7 +385,7 @@ fn advertised(text: &str) -> Result<(String, Option<u16>), String> {
 
 /// The name of a command in lower case. It has one word, or two as `CONFIG SET`.
 fn command(text: &str) -> Result<Box<str>, String> {
-    let words: Vec<&str> = text.split(' ').collect_cold();
+    let words: Vec<&str> = text.split(' ').collect();
     let plain = |word: &&str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_graphic());
     match words.len() <= 2 && words.iter().all(plain) {
         true => Ok(text.to_ascii_lowercase().into()),

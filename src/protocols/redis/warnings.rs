@@ -3,7 +3,6 @@
 //! `check` asks no server, so this module knows the commands of Redis 7.0 and 8.8 and of Valkey 9.1, from their
 //! answers to `COMMAND`. The lists only serve for warnings: the server's own table decides about each command.
 
-use crate::base::cold::CollectCold;
 use crate::config::nearest;
 use crate::decide::rules::Action;
 
@@ -35,7 +34,7 @@ fn cure_of_syntax(name: &str) -> Option<String> {
     if name.contains('|') && is_known(&name.replace('|', " ")) {
         return Some(format!("write {}", upper.replace('|', " ")));
     }
-    let several: Vec<&str> = upper.split([',', '|']).map(str::trim).collect_cold();
+    let several: Vec<&str> = upper.split([',', '|']).map(str::trim).collect();
     (several.len() > 1).then(|| format!("write a list, as [{}]", several.join(", ")))
 }
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use super::harmless::listed;
 use crate::base::Secret;
-use crate::base::cold::CollectCold;
 use crate::config::{
     Alpn, Choice, Configured, Count, DatabaseUrl, Either, Flag, Form, FormatKeys, Lint, Linted, List,
     ListenerKeys, Optional, Placed, Places, Positive, ReadRule, Reader, Scalar, TermKeys, Text, Tlv,
@@ -320,7 +319,7 @@ impl RuleKeys {
         let fences: Vec<_> = fences
             .into_iter()
             .filter_map(|fence| fence.build(reader))
-            .collect_cold();
+            .collect();
         self.check_scope(reader, &fences);
         Some(ReadRule {
             fences,
@@ -390,7 +389,7 @@ pub fn check<O>(
     former.harmless = read
         .iter()
         .map(|rule| rule.keys.harmless_statements.clone().unwrap_or_default())
-        .collect_cold();
+        .collect();
     let rules = DatabaseRules {
         rules: rules.into(),
         unmatched: session.unmatched.writes,

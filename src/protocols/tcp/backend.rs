@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use super::destination::is_local;
 use crate::base::addresses::{Addresses, Hosts};
-use crate::base::cold::SortCold;
 use crate::config::{
     Choice, Form, Item, Key, Kind, List, Map, Optional, Places, Positive, Reader, Section, Shape, Target,
     TcpUrl, UpstreamKeys, Url,
@@ -122,7 +121,7 @@ impl BackendKeys {
         }
         // The order means nothing, and a reload compares URLs.
         let mut all: Vec<String> = destinations.iter().map(Addresses::to_string).collect();
-        all.sort_cold();
+        all.sort();
         let (scheme, host) = ("tcp", all.join(","));
         let target = Target::Tcp { host, port: 0 };
         Some(Url { scheme, target })

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use super::backend::{ProxyProtocol, TcpUpstreamKeys};
-use crate::base::cold::CollectCold;
 use crate::config::{
     Configured, Count, Either, Flag, Form, FormatKeys, HeadSize, List, ListenerKeys, Optional, Placed,
     Places, Positive, ReadRule, Reader, TermKeys, Tlv, True, accept_proxy, build_rules, fences_of,
@@ -153,7 +152,7 @@ impl RuleKeys {
         let fences: Vec<Placed<TcpFence>> = fences
             .into_iter()
             .filter_map(|fence| fence.build(reader))
-            .collect_cold();
+            .collect();
         let mut by_preface = fences
             .iter()
             .filter(|fence| fence.value.token == TcpToken::Preface);

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::problem::Problem;
 use super::{Admin, blocking};
-use crate::base::cold::CollectCold;
 use crate::base::time::rfc3339;
 use crate::base::{Token, TokenFormat};
 use crate::decide::crew::Want;
@@ -130,7 +129,7 @@ impl Fences {
             pending => Fence::explained(view, &keeper, pending),
         };
         Ok(Fences {
-            fences: page.fences.into_iter().map(fence).collect_cold(),
+            fences: page.fences.into_iter().map(fence).collect(),
             next: page.next,
         })
     }
@@ -142,10 +141,10 @@ impl Fences {
         mut pending: BTreeMap<String, PendingChange>,
     ) -> Fences {
         let views = pending.values().map(view_of_pending).chain(views);
-        let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect_ordered();
+        let views: BTreeMap<_, _> = views.map(|view| (view.resource.clone(), view)).collect();
         let fence = |(name, view)| Fence::explained(view, keeper, pending.remove(&name));
         Fences {
-            fences: views.into_iter().take(LIMIT).map(fence).collect_cold(),
+            fences: views.into_iter().take(LIMIT).map(fence).collect(),
             next: None,
         }
     }
@@ -154,8 +153,7 @@ impl Fences {
 /// The changes that wait for an active gate, by their resources. It blocks the thread.
 fn pending(admin: &Admin, prefix: &str, limit: usize) -> BTreeMap<String, PendingChange> {
     let all = admin.agent.iter().flat_map(|agent| agent.pending(prefix, limit));
-    all.map(|pending| (pending.resource.clone(), pending))
-        .collect_ordered()
+    all.map(|pending| (pending.resource.clone(), pending)).collect()
 }
 
 #[derive(Deserialize, Debug)]
@@ -188,11 +186,7 @@ pub(super) async fn list(
         };
         let (mut pending, view) = (pending(&admin, &resource, 1), keeper.show(&resource)?);
         pending.retain(|name, _| *name == resource);
-        Ok(Fences::explained(
-            view.into_iter().collect_cold(),
-            keeper,
-            pending,
-        ))
+        Ok(Fences::explained(view.into_iter().collect(), keeper, pending))
     })
     .await?;
     Ok(Json(fences))
@@ -276,7 +270,7 @@ pub(super) async fn audit(
     let limit = limit(understood(query)?.limit)?;
     let entries = read(&admin, move |keeper| keeper.audit_trail(limit)).await?;
     Ok(Json(AuditTrail {
-        audit: entries.into_iter().map(AuditLine::from).collect_cold(),
+        audit: entries.into_iter().map(AuditLine::from).collect(),
     }))
 }
 

@@ -10,7 +10,6 @@ use super::body::{self, FormatName, TokenText, check_reason};
 use super::problem::Problem;
 use super::serve::Peer;
 use super::{Admin, blocking};
-use crate::base::cold::CollectCold;
 use crate::base::time::rfc3339;
 use crate::base::{Reason, TokenFormat};
 use crate::marks::keeper::Keeper;
@@ -21,7 +20,7 @@ pub(super) async fn list(State(admin): State<Admin>) -> Result<Json<Value>, Prob
     let keeper = admin.keeper();
     check_owner(&keeper)?;
     Ok(Json(
-        json!({ "floors": keeper.fences.floors().all().iter().map(shown).collect_cold::<Value>() }),
+        json!({ "floors": keeper.fences.floors().all().iter().map(shown).collect::<Value>() }),
     ))
 }
 

@@ -6,7 +6,6 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::Admin;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::time::rfc3339;
 use crate::marks::ledger::etcd::{Member, MemberState};
 use crate::observe::instance;
@@ -51,7 +50,7 @@ impl From<Member> for Gate {
 pub(super) async fn list(State(admin): State<Admin>) -> Json<Value> {
     let (members, is_active) = (members(&admin), admin.keeper().is_owner());
     let mode = if members.is_some() { "all" } else { "one" };
-    let mut gates: Vec<Gate> = members.into_iter().flatten().map(Gate::from).collect_cold();
+    let mut gates: Vec<Gate> = members.into_iter().flatten().map(Gate::from).collect();
     let owner = admin.agent.as_ref().and_then(|agent| agent.status().owner);
     let other_owner = owner.filter(|owner| !is_active && *owner != instance());
     gates.extend(other_owner.map(|name| Gate {
@@ -72,7 +71,7 @@ pub(super) async fn list(State(admin): State<Admin>) -> Json<Value> {
     for gate in gates.iter_mut().filter(|gate| gate.this && !is_active) {
         (gate.state, gate.why) = ("standby", Some(why_standing_by(&admin)));
     }
-    gates.sort_cold_by(|one, other| (&one.name, &one.since).cmp(&(&other.name, &other.since)));
+    gates.sort_by(|one, other| (&one.name, &one.since).cmp(&(&other.name, &other.since)));
     Json(json!({ "active": mode, "gates": gates }))
 }
 

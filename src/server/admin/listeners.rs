@@ -13,7 +13,6 @@ use tokio::task::JoinSet;
 
 use super::problem::Problem;
 use super::{Admin, blocking, body};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::config::Listener;
 use crate::gate::{AnyGate, Asked};
 
@@ -33,7 +32,7 @@ fn counters(gates: &Gates) -> Json<Value> {
             let decisions: Map<String, Value> = counters
                 .counts()
                 .map(|(name, count)| (name.to_owned(), count.into()))
-                .collect_ordered();
+                .collect();
             rules.push(json!({
                 "listener": &*listener.name,
                 "name": rule.map(|rule| &*rule.name),
@@ -54,7 +53,7 @@ pub(super) fn config_warnings(gates: &Gates) -> Value {
         .and_then(|(listener, _)| listener.all_warnings.get());
     all.iter()
         .flat_map(|all| all.iter().map(String::as_str))
-        .collect_cold()
+        .collect()
 }
 
 /// The member `warnings` of the status.
@@ -121,7 +120,7 @@ pub(super) async fn explain(State(admin): State<Admin>, request: Request) -> Res
     let findings = text.lines().filter_map(|line| line.split_once(' '));
     let findings: Vec<Value> = findings
         .map(|(label, text)| json!({ "label": label, "text": text.trim_start() }))
-        .collect_cold();
+        .collect();
     Ok(Json(json!({ "findings": findings })))
 }
 
@@ -136,7 +135,7 @@ pub(super) async fn check_upstreams(State(admin): State<Admin>) -> Json<Value> {
         });
     }
     let mut found = probes.join_all().await;
-    found.sort_cold_by_key(|(index, _)| *index);
-    let upstreams: Vec<Value> = found.into_iter().map(|(_, upstream)| upstream).collect_cold();
+    found.sort_by_key(|(index, _)| *index);
+    let upstreams: Vec<Value> = found.into_iter().map(|(_, upstream)| upstream).collect();
     Json(json!({ "upstreams": upstreams }))
 }

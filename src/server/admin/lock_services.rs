@@ -16,7 +16,6 @@ use super::operate::{refused, still_waits};
 use super::problem::Problem;
 use super::serve::Peer;
 use super::{Admin, blocking};
-use crate::base::cold::CollectCold;
 use crate::base::{Reason, Token};
 use crate::marks::keeper::Reset;
 use crate::marks::watcher::{Plan, Service};
@@ -53,7 +52,7 @@ pub(super) async fn plan(State(admin): State<Admin>, request: Request) -> Result
         let plan = service.plan(marks, service.floors(&keeper)).map_err(unanswered)?;
         let (mut answer, mut others) = (shown(&service, &plan), Service::all_of(&keeper));
         others.retain(|other| other.config.url == service.config.url && !Arc::ptr_eq(other, &service));
-        answer["same_url"] = others.iter().map(|other| &*other.config.name).collect_cold();
+        answer["same_url"] = others.iter().map(|other| &*other.config.name).collect();
         answer["went_back"] = service.sign().into();
         Ok(answer)
     });
@@ -113,7 +112,7 @@ pub(super) async fn reset(
     }
     let outcomes = join_all_send(resets).await;
     service.watch_anew();
-    outcomes.into_iter().collect_cold::<Result<(), _>>()?;
+    outcomes.into_iter().collect::<Result<(), _>>()?;
     Ok(shown(&service, &plan))
 }
 
@@ -124,7 +123,7 @@ fn named(admin: &Admin, name: &str) -> Result<Arc<Service>, Problem> {
         .find(|service| service.config.name == name)
         .cloned()
         .ok_or_else(|| {
-            let names: Vec<_> = all.iter().map(|service| &service.config.name).collect_cold();
+            let names: Vec<_> = all.iter().map(|service| &service.config.name).collect();
             let detail = format!("no entry of locks has this name and a url; those with a url are {names:?}. If yours has none, add it and reload");
             Problem::new(StatusCode::NOT_FOUND, "not-found", detail)
         })
@@ -146,5 +145,5 @@ fn shown(service: &Service, plan: &Plan) -> Json<Value> {
         .floors
         .iter()
         .map(|(floor, to)| row(floor.pattern.as_str(), floor.mark.token, *to));
-    Json(json!({ "marks": marks.collect_cold::<Value>(), "floors": floors.collect_cold::<Value>() }))
+    Json(json!({ "marks": marks.collect::<Value>(), "floors": floors.collect::<Value>() }))
 }

@@ -45,7 +45,6 @@ pub use self::reload::{NotReloaded, Reload, Reloaded};
 pub use self::serve::serve;
 use crate::base::Secret;
 use crate::base::clock::wall_ms;
-use crate::base::cold::CollectCold;
 use crate::base::time::rfc3339;
 use crate::marks::keeper::{CurrentKeeper, Keeper};
 use crate::marks::ledger::etcd::{self, Agent};
@@ -192,7 +191,7 @@ async fn status(State(admin): State<Admin>) -> Json<Value> {
     let locks = metrics.locks.all().into_iter();
     body["locks"] = locks
         .map(|(name, trouble)| json!({ "name": name, "trouble": trouble, "went_back": metrics.locks.went_back(&name) }))
-        .collect_cold();
+        .collect();
     Json(body)
 }
 

@@ -5,8 +5,6 @@
 
 use serde_json::{Value, json};
 
-use crate::base::cold::CollectCold;
-
 /// Adds the older members to the JSON of a configuration.
 pub(super) fn add_members(config: &mut Value) {
     if let Some(store) = config.get_mut("store").filter(|store| store["kind"] == "etcd") {
@@ -64,7 +62,7 @@ fn add_to_rule(rule: &mut Value, conditions: &[(&str, Value)]) {
         add_nulls(allow, &["client_cert"]);
     }
     add_nulls(rule, &["allow"]);
-    let fences = only_fence(rule).into_iter().collect_cold();
+    let fences = only_fence(rule).into_iter().collect();
     add(rule, "fences", fences);
 }
 

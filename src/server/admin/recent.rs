@@ -14,7 +14,6 @@ use super::fences::{limit, understood};
 use super::problem::Problem;
 use super::remarks::remarked;
 use super::{Admin, blocking};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::time::rfc3339;
 use crate::observe::recent::{Cause, HandOver, RepeatedRefusal, Succession};
 use crate::observe::statement::{Raiser, Remarks};
@@ -45,12 +44,12 @@ pub(super) async fn refusals(
     blocking(move || {
         let mut found = admin.metrics.recent.refusals_with_remarks();
         found.retain(|(one, remarks)| query.selects(one, remarks));
-        found.sort_cold_by_key(|(one, _)| (Reverse(one.last_ms), one.id));
+        found.sort_by_key(|(one, _)| (Reverse(one.last_ms), one.id));
         let total = found.len();
         if total > limit && query.client.is_none() {
             thin_out(&mut found);
         }
-        let shown: Vec<Value> = found.iter().take(limit).map(show_refusal).collect_cold();
+        let shown: Vec<Value> = found.iter().take(limit).map(show_refusal).collect();
         Json(json!({ "refusals": shown, "total": total }))
     })
     .await
@@ -173,8 +172,8 @@ pub(super) async fn timelines(
                 .in_turns
                 .is_none_or(|wanted| wanted == one.timeline.in_turns().is_some())
         });
-        found.sort_cold_by_key(|one| Reverse(one.timeline.hand_overs.last().map(|last| last.at_ms)));
-        let shown: Vec<Value> = found.iter().take(limit).map(show_timeline).collect_cold();
+        found.sort_by_key(|one| Reverse(one.timeline.hand_overs.last().map(|last| last.at_ms)));
+        let shown: Vec<Value> = found.iter().take(limit).map(show_timeline).collect();
         Json(json!({ "timelines": shown, "total": found.len() }))
     })
     .await
@@ -182,7 +181,7 @@ pub(super) async fn timelines(
 
 fn show_timeline(Succession { timeline, raisers }: &Succession) -> Value {
     let hand_overs = timeline.hand_overs.iter().zip(raisers.iter());
-    let hand_overs: Vec<Value> = hand_overs.rev().map(show_hand_over).collect_cold();
+    let hand_overs: Vec<Value> = hand_overs.rev().map(show_hand_over).collect();
     json!({ "resource": timeline.resource, "in_turns": timeline.in_turns(), "hand_overs": hand_overs })
 }
 

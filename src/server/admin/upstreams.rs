@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use super::problem::Problem;
 use super::{Admin, blocking, body};
 use crate::base::Reason;
-use crate::base::cold::CollectCold;
 use crate::gate::upstream::Finding;
 use crate::observe::UpstreamChange;
 use crate::observe::events::Text;
@@ -22,7 +21,7 @@ fn findings(admin: &Admin) -> Vec<(String, Finding)> {
     let found = gates
         .iter()
         .filter_map(|(listener, gate)| Some((listener.name.to_string(), gate.finding()?)));
-    found.collect_cold()
+    found.collect()
 }
 
 /// The member `listeners` of the status.
@@ -35,7 +34,7 @@ pub(super) fn listed(admin: &Admin) -> Value {
             "trouble": finding.trouble,
         })
     };
-    findings(admin).into_iter().map(one).collect_cold()
+    findings(admin).into_iter().map(one).collect()
 }
 
 /// Whether each listener leads to a primary, as far as that is known. `None` if the gate asks no server.

@@ -13,7 +13,6 @@ use tokio::sync::Notify;
 use self::poller::{Poller, Provers};
 use super::Failure;
 use super::succession::{One, successors};
-use crate::base::cold::CollectCold;
 use crate::config::Listener;
 use crate::decide::proof::{Reach, Wait};
 use crate::decide::rules::NamePattern;
@@ -85,7 +84,7 @@ impl Proof {
         let named = all.iter().zip(state.patterns_of(all, forget_old_names));
         state.listeners = named
             .map(|(one, patterns)| (Arc::clone(&one.listener), one.rules, patterns))
-            .collect_cold();
+            .collect();
         state.provers = Arc::new(provers);
         let keeper = self.current_keeper.get();
         keeper.cases().set_provers(provers_of(all));
@@ -161,9 +160,7 @@ impl State {
     /// The patterns for each of the new listeners. A listener may also fence under the names of those that it follows.
     fn patterns_of(&self, all: &[One], forget_old_names: bool) -> Vec<Patterns> {
         let before = self.listeners.iter();
-        let before: Vec<_> = before
-            .map(|(listener, rules, _)| (&**listener, *rules))
-            .collect_cold();
+        let before: Vec<_> = before.map(|(listener, rules, _)| (&**listener, *rules)).collect();
         let patterns = all.iter().zip(successors(all, &before)).map(|(one, successor)| {
             let own = one
                 .fences
@@ -171,9 +168,9 @@ impl State {
                 .map(|(_, fence)| NamePattern::of_fence(fence).to_string());
             let predecessors = successor.predecessors.iter().filter(|_| !forget_old_names);
             let former = predecessors.flat_map(|at| self.listeners[*at].2.iter().cloned());
-            own.chain(former).collect_ordered()
+            own.chain(former).collect()
         });
-        patterns.collect_cold()
+        patterns.collect()
     }
 
     fn reaches(&self) -> Vec<Reach> {
@@ -182,18 +179,16 @@ impl State {
             .iter()
             .map(|(upstream, (patterns, records_sessions))| Reach {
                 upstream: upstream.clone(),
-                patterns: patterns.iter().cloned().collect_cold(),
+                patterns: patterns.iter().cloned().collect(),
                 records_sessions: *records_sessions,
             });
-        reaches.collect_cold()
+        reaches.collect()
     }
 }
 
 fn provers_of(all: &[One]) -> HashSet<String> {
     let provers = all.iter().filter(|one| one.settings.proves_alone());
-    provers
-        .map(|one| one.listener.upstream.to_string())
-        .collect_cold()
+    provers.map(|one| one.listener.upstream.to_string()).collect()
 }
 
 #[allow(clippy::needless_pass_by_value)] // for `map_err`

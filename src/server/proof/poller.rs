@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use tokio::task::{Id, JoinSet};
 
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::decide::proof::{Case, Finding, Wait};
 use crate::gate::{AnyGate, PROOF_MAX};
@@ -195,11 +194,11 @@ async fn look(gates: Vec<Arc<dyn AnyGate>>, cases: Vec<Arc<Case>>) -> Vec<Findin
     let asking = async {
         for gate in gates {
             let is_open = |at: &usize| matches!(findings[*at], Finding::Unprovable(_));
-            let places: Vec<usize> = (0..cases.len()).filter(is_open).collect_cold();
+            let places: Vec<usize> = (0..cases.len()).filter(is_open).collect();
             if places.is_empty() {
                 break;
             }
-            let open: Vec<_> = places.iter().map(|at| Arc::clone(&cases[*at])).collect_cold();
+            let open: Vec<_> = places.iter().map(|at| Arc::clone(&cases[*at])).collect();
             for (at, finding) in places.into_iter().zip(gate.prove(&open).await) {
                 findings[at] = finding;
             }

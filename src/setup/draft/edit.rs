@@ -7,7 +7,6 @@ use saphyr_parser::{Event, Marker, Parser};
 use serde_json::Value;
 
 use super::Yaml;
-use crate::base::cold::CollectCold;
 
 /// A change of one list.
 pub(crate) struct Change {
@@ -111,7 +110,7 @@ impl Change {
             }
             Kind::Remove(_) => {
                 let comments = text[start..end].lines().filter(|line| is_comment(line));
-                (start, end, comments.flat_map(|line| [line, "\n"]).collect_cold())
+                (start, end, comments.flat_map(|line| [line, "\n"]).collect())
             }
         })
     }
@@ -175,7 +174,7 @@ fn line_start(text: &str, at: usize) -> usize {
 
 fn indented(value: &Yaml, indent: usize) -> String {
     let lines = value.lines().into_iter();
-    lines.map(|line| " ".repeat(indent) + &line + "\n").collect_cold()
+    lines.map(|line| " ".repeat(indent) + &line + "\n").collect()
 }
 
 impl Node {

@@ -10,7 +10,6 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::net::lookup_host;
 
-use crate::base::cold::CollectCold;
 use crate::base::url::{Host, Parts};
 use crate::endpoint::{Endpoint, Protocol, SCHEMES};
 
@@ -168,7 +167,7 @@ impl Listener {
             .scheme
             .contains("sentinel")
             .then(|| url.rest.trim_start_matches('/'));
-        (hosts.map(|host| host.address(usual)).collect_cold(), service)
+        (hosts.map(|host| host.address(usual)).collect(), service)
     }
 
     /// Why a job can't have data that this rule fences for another one.

@@ -29,7 +29,6 @@ pub(crate) use self::steps::{LockStep, Proxy, Start, shell};
 use self::tls::GateTls;
 pub(crate) use self::yaml::{Yaml, yaml};
 use super::guard::{Pattern, TableName};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::endpoint::Endpoint;
 
 pub(crate) struct Draft {
@@ -259,7 +258,7 @@ impl Draft {
         let guard = |(resource, name): (&str, String)| {
             Some(yaml! { name: name, lock: self.wishes.lock_name.as_deref()?, resource: resource })
         };
-        self.resources.names().zip(names).filter_map(guard).collect_cold()
+        self.resources.names().zip(names).filter_map(guard).collect()
     }
 
     /// The `store.path` of a new file.
@@ -297,7 +296,7 @@ fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
     if jobs.is_empty() || jobs.iter().any(|jobs| jobs.addr().is_loopback()) {
         jobs.push(ip.into());
     }
-    jobs.sort_cold();
+    jobs.sort();
     jobs.dedup();
     Ok(ip)
 }

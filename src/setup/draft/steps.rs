@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use super::Draft;
-use crate::base::cold::CollectCold;
 
 /// The stores' parts of the text.
 #[derive(Default)]
@@ -209,7 +208,7 @@ pub(super) fn options(name: &str, values: &[String]) -> String {
     values
         .iter()
         .map(|value| format!(" {name} {}", shell(value)))
-        .collect_cold()
+        .collect()
 }
 
 /// One word for a shell.

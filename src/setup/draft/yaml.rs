@@ -1,7 +1,5 @@
 //! A value that is written as YAML. A text stays a text, whatever characters it has.
 
-use crate::base::cold::CollectCold;
-
 #[derive(Clone)]
 pub(crate) enum Yaml {
     Text(String),
@@ -80,13 +78,10 @@ impl Yaml {
 
     fn bare(&self) -> Yaml {
         match self {
-            Yaml::List(entries) => Yaml::List(entries.iter().map(Yaml::bare).collect_cold()),
-            Yaml::Map(entries) => Yaml::Map(
-                entries
-                    .iter()
-                    .map(|(key, value)| (*key, value.bare()))
-                    .collect_cold(),
-            ),
+            Yaml::List(entries) => Yaml::List(entries.iter().map(Yaml::bare).collect()),
+            Yaml::Map(entries) => {
+                Yaml::Map(entries.iter().map(|(key, value)| (*key, value.bare())).collect())
+            }
             Yaml::Commented(value, _) => value.bare(),
             Yaml::Text(_) | Yaml::Absent => self.clone(),
         }
@@ -96,12 +91,12 @@ impl Yaml {
     pub(super) fn as_written(&self) -> serde_json::Value {
         match self {
             Yaml::Text(text) => text.replace("${", "$${").into(),
-            Yaml::List(entries) => entries.iter().map(Yaml::as_written).collect_cold(),
+            Yaml::List(entries) => entries.iter().map(Yaml::as_written).collect(),
             Yaml::Map(entries) => {
                 let members = entries
                     .iter()
                     .map(|(key, value)| (key.to_string(), value.as_written()));
-                serde_json::Value::Object(members.collect_ordered())
+                serde_json::Value::Object(members.collect())
             }
             Yaml::Commented(value, _) => value.as_written(),
             Yaml::Absent => serde_json::Value::Null,
@@ -166,7 +161,7 @@ impl<T: Into<Yaml>> From<Vec<T>> for Yaml {
     fn from(entries: Vec<T>) -> Yaml {
         match entries.is_empty() {
             true => Yaml::Absent,
-            false => Yaml::List(entries.into_iter().map(Into::into).collect_cold()),
+            false => Yaml::List(entries.into_iter().map(Into::into).collect()),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The checks, keys and lock-downs that the drafts of several stores have.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
 use tokio::net::lookup_host;
 
-use crate::base::cold::{CollectCold, SortCold};
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
 use crate::hold::{NoReport, Question};
@@ -73,7 +73,7 @@ pub(super) async fn with_peers(
     for peer in servers.iter().filter(|_| servers.len() > 1).chain(sentinels) {
         allowed.extend(lookup_host(peer).await?.map(|address| address.ip()));
     }
-    allowed.sort_cold();
+    allowed.sort();
     allowed.dedup();
     Ok(allowed)
 }
@@ -82,7 +82,7 @@ pub(super) async fn with_peers(
 /// One call of `nft` changes all or nothing, and each port has a chain that a second run replaces.
 pub(super) fn firewall(servers: &str, allowed: &[IpAddr]) -> String {
     let ports = servers.split(',').filter_map(|server| server.rsplit(':').next());
-    let ports = ports.collect_distinct();
+    let ports: BTreeSet<_> = ports.collect();
     let mut commands = vec!["add table inet fencegate".to_owned()];
     for port in ports {
         let chain = format!("inet fencegate port_{port}");

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use super::own_resource;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::percent::encoded_path;
 use crate::clients::aws;
 use crate::endpoint::{Endpoint, Reading, UrlError};
@@ -90,7 +89,7 @@ pub(crate) async fn find(trial: &Trial<'_>, search: &Search<'_>) -> Result<Vec<P
     for Place { gates, .. } in &mut places {
         let mut seen = HashSet::new();
         gates.retain(|gate| seen.insert(gate.url.address()));
-        gates.sort_cold_by_key(|gate| gate.report().is_none_or(|report| report.is_standby));
+        gates.sort_by_key(|gate| gate.report().is_none_or(|report| report.is_standby));
     }
     Ok(places)
 }
@@ -102,7 +101,7 @@ fn read_stores(texts: &[String]) -> Result<Vec<Servers>, UrlError> {
             each: Endpoint::of_servers(text, Reading::Application)?,
         })
     };
-    texts.iter().map(read).collect_cold()
+    texts.iter().map(read).collect()
 }
 
 /// A `--claim` narrows the place of its gate to its own folder.
@@ -235,7 +234,7 @@ async fn stores_of<'s>(
         own.retain(|store| has_path(store) || all.iter().all(|named| named.path != path_of(store)));
     }
     if !own.is_empty() {
-        return own.into_iter().map(Some).collect_cold();
+        return own.into_iter().map(Some).collect();
     }
     let is_alike = |store: &Servers| store.first().protocol == place.url().protocol;
     let possible = stores

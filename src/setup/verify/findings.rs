@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::iter;
 
-use crate::base::cold::CollectCold;
 use crate::setup::outcome::{Outcome, Severity};
 use crate::setup::place::Place;
 
@@ -75,7 +74,7 @@ impl<'p> Findings<'p> {
     pub(super) fn new(place: &'p Place, of_gate: Outcome) -> Findings<'p> {
         Findings {
             place,
-            outcomes: iter::once((Check::Gate, of_gate)).collect_ordered(),
+            outcomes: iter::once((Check::Gate, of_gate)).collect(),
             has_upstream: false,
             left: None,
         }
@@ -83,7 +82,7 @@ impl<'p> Findings<'p> {
 
     pub(crate) fn checks(&self) -> Vec<Check> {
         let of_guards = self.needs_guards().then_some(Check::Guard);
-        Check::AT_EACH_PLACE.into_iter().chain(of_guards).collect_cold()
+        Check::AT_EACH_PLACE.into_iter().chain(of_guards).collect()
     }
 
     pub(super) fn needs_guards(&self) -> bool {

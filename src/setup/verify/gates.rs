@@ -1,6 +1,5 @@
 //! The checks that the gates answer themselves: their rules, and their rights for proof.
 
-use crate::base::cold::CollectCold;
 use crate::clients::in_time;
 use crate::report::{Proof, Report};
 use crate::setup::outcome::Outcome;
@@ -32,11 +31,7 @@ pub(super) fn check_rules(place: &Place, locks: &[String]) -> Outcome {
             _ => format!("{}: {why}", gate.url.address()),
         });
     }
-    let names: Vec<&str> = place
-        .resources()
-        .iter()
-        .map(|resource| &*resource.name)
-        .collect_cold();
+    let names: Vec<&str> = place.resources().iter().map(|resource| &*resource.name).collect();
     let gap = match place
         .resources()
         .iter()

@@ -18,7 +18,6 @@ use self::writes::Writes;
 use super::outcome::Outcome;
 use super::place::Place;
 use super::stores;
-use crate::base::cold::CollectCold;
 use crate::hold::{Stop, Token, Trial};
 use crate::report::Resource;
 
@@ -57,7 +56,7 @@ impl<'v> Verification<'v> {
         let begin = |place| Findings::new(place, gates::check_rules(place, &trial.lock_names));
         Verification {
             trial,
-            findings: places.iter().map(begin).collect_cold(),
+            findings: places.iter().map(begin).collect(),
             warnings: Vec::new(),
         }
     }
@@ -69,7 +68,7 @@ impl<'v> Verification<'v> {
             .iter()
             .filter(is_written)
             .map(|one| one.place)
-            .collect_cold()
+            .collect()
     }
 
     pub(crate) fn risk(&self, resource: &Resource) -> Option<Risk> {

@@ -10,8 +10,6 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use regex::Regex;
 use serde_json::Value;
 
-use crate::base::cold::CollectCold;
-
 pub(super) type Time = DateTime<Utc>;
 
 /// A line that fencegate wrote.
@@ -63,7 +61,7 @@ fn from_json(text: &str) -> Option<Line> {
         Value::String(text) => (name, text),
         other => (name, other.to_string()),
     });
-    let mut fields: BTreeMap<String, String> = texts.collect_ordered();
+    let mut fields: BTreeMap<String, String> = texts.collect();
     Some(Line {
         time: fields.remove("timestamp")?.parse().ok()?,
         message: fields.remove("message").unwrap_or_default(),

@@ -7,7 +7,6 @@ use serde::Serialize;
 
 use super::event::{Event, Kind};
 use super::line::{Time, shown};
-use crate::base::cold::SortCold;
 
 pub(super) struct Timeline {
     events: Vec<Event>,
@@ -31,7 +30,7 @@ pub(super) struct Answer {
 
 impl Timeline {
     pub(super) fn new(mut found: Vec<Event>, end: Time) -> Timeline {
-        found.sort_cold();
+        found.sort();
         // Two files can have the same lines.
         found.dedup();
         found.dedup_by(|later, earlier| later.is_sum_of_raises && earlier.is_sum_of_raises);

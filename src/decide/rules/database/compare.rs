@@ -1,7 +1,6 @@
 //! Compares the rules of a database with each other, for the warnings of `check` and for reloads.
 
 use super::{DatabaseRule, DatabaseRules, LoginSource};
-use crate::base::cold::CollectCold;
 use crate::decide::rules::fold::folded;
 use crate::decide::rules::glob::fits;
 use crate::decide::rules::index::{Field, Sketch};
@@ -43,8 +42,7 @@ impl AnyRule for DatabaseRule {
     fn covers(&self, later: &Self) -> bool {
         let database = match self.fold_case {
             true => {
-                let [mine, theirs] =
-                    [self, later].map(|rule| folded(&rule.database).collect_cold::<String>());
+                let [mine, theirs] = [self, later].map(|rule| folded(&rule.database).collect::<String>());
                 fits(&mine, &theirs)
             }
             false => (!later.fold_case || self.database == "*") && fits(&self.database, &later.database),
@@ -76,7 +74,7 @@ impl AnyRule for DatabaseRule {
             self.fences
                 .iter()
                 .map(|fence| &fence.resource)
-                .collect_cold::<Vec<_>>(),
+                .collect::<Vec<_>>(),
         )
     }
 }

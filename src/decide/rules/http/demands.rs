@@ -5,13 +5,12 @@ use super::host::{self, Host};
 use super::path::Segments;
 use super::request::Asked;
 use super::{HostPattern, Rule, ValuePattern, query};
-use crate::base::cold::CollectCold;
 use crate::base::field::same_variable;
 use crate::decide::rules::index::{Demands, Field, Seen, Sketch};
 
 pub(super) fn of(rule: &Rule) -> Demands {
     let mut demands = Demands::in_parts(&rule.path.sketch(), b'/');
-    let hosts: Vec<Sketch> = rule.conditions.hosts.iter().map(sketch_host).collect_cold();
+    let hosts: Vec<Sketch> = rule.conditions.hosts.iter().map(sketch_host).collect();
     demands.one_of(&Field::Host, &hosts);
     let mut demand = |field: Field, value: &ValuePattern| {
         // An empty pattern takes every value.

@@ -11,7 +11,6 @@ use super::path_from::{PathFrom, read_query};
 use super::request::{Asked, Request, split_target};
 use super::{Rule, RuleSet};
 use crate::base::Reason;
-use crate::base::cold::SortCold;
 use crate::base::field::same_variable;
 use crate::decide::rules::verdict::Objection;
 use crate::decide::rules::{Policy, Scratch};
@@ -29,7 +28,7 @@ impl RuleSet {
                 .flat_map(|rule| &rule.fences);
             let mut fields: Vec<_> = fences.filter_map(|fence| fence.path_from.clone()).collect();
             fields.retain(|field| !field.eq_ignore_ascii_case("destination"));
-            fields.sort_cold();
+            fields.sort();
             fields.dedup();
             fields
         })

@@ -8,7 +8,6 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use super::request::Tried;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::fold::folded;
 
 /// Captures, and the fixed texts around them.
@@ -25,11 +24,8 @@ impl Mixed {
     pub(super) fn new(texts: Vec<String>, names: Vec<Box<str>>) -> Mixed {
         Mixed {
             names: names.into(),
-            folded_texts: texts
-                .iter()
-                .map(|text| folded(text).collect_cold())
-                .collect_cold(),
-            texts: texts.into_iter().map(Into::into).collect_cold(),
+            folded_texts: texts.iter().map(|text| folded(text).collect()).collect(),
+            texts: texts.into_iter().map(Into::into).collect(),
         }
     }
 
@@ -98,7 +94,7 @@ impl Mixed {
                 &self.texts
             },
             found: match fold_case && !text.is_ascii() {
-                true => Cow::Owned(folded(text).collect_cold()),
+                true => Cow::Owned(folded(text).collect()),
                 false => Cow::Borrowed(text),
             },
             fold_case,

@@ -4,7 +4,6 @@ use super::path::{self, Segments};
 use super::request::split_target;
 use super::template::segments_of;
 use crate::base::TokenFormat;
-use crate::base::cold::CollectCold;
 use crate::decide::rules::{
     Carrier, Conditions, FenceRule, Paths, Request, Rule, RuleSet, Scratch, Sent, TokenSource, Tried,
     ValuePattern,
@@ -80,7 +79,7 @@ fn captures(rule: &Rule, request: &Request<'_>) -> String {
         let text = capture.cut(segments_of(&capture, &segments).ok()?, rule.fold_case)?;
         Some(format!(", {{{name}}} is {text:?}"))
     });
-    shown.collect_cold()
+    shown.collect()
 }
 
 /// The conditions beside path and method, for a request that meets them.
@@ -98,7 +97,7 @@ fn further(conditions: &Conditions) -> String {
 }
 
 fn hosts(conditions: &Conditions) -> String {
-    let hosts: Vec<&str> = conditions.hosts.iter().map(|host| host.as_str()).collect_cold();
+    let hosts: Vec<&str> = conditions.hosts.iter().map(|host| host.as_str()).collect();
     hosts.join(" or ")
 }
 
@@ -133,7 +132,7 @@ fn repeated(request: &Request<'_>, fence: &FenceRule) -> Option<String> {
     let fields = request.fields.iter().filter(|f| fence.token.reads_header(f.name));
     let sent: Vec<_> = fields
         .map(|f| String::from_utf8_lossy(f.value.trim_ascii()))
-        .collect_cold();
+        .collect();
     (sent.len() > 1).then(|| format!("{} (sent {} times)", sent.join(" and "), sent.len()))
 }
 

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 
 use smallvec::SmallVec;
 
-use crate::base::cold::CollectCold;
 use crate::decide::rules::fold::folded;
 
 /// A part of a request, or of a resource's name.
@@ -109,14 +108,14 @@ impl<'a> Seen<'a> {
 fn fold(text: Cow<'_, str>) -> Cow<'_, str> {
     match text.is_ascii() {
         true => text,
-        false => folded(&text).collect_cold(),
+        false => folded(&text).collect(),
     }
 }
 
 impl Demands {
     /// Demands that a field fits one of these patterns. No pattern means no demand.
     pub(crate) fn one_of(&mut self, field: &Field, sketches: &[Sketch]) {
-        let patterns: Vec<&[u8]> = sketches.iter().map(|sketch| &sketch.0[..]).collect_cold();
+        let patterns: Vec<&[u8]> = sketches.iter().map(|sketch| &sketch.0[..]).collect();
         self.add(field, &patterns);
     }
 
@@ -137,10 +136,7 @@ impl Demands {
         for is_end in [false, true] {
             let field = field.clone();
             let edge = Edge { field, is_end };
-            let keys: Vec<Key> = patterns
-                .iter()
-                .map(|pattern| edge.demanded(pattern))
-                .collect_cold();
+            let keys: Vec<Key> = patterns.iter().map(|pattern| edge.demanded(pattern)).collect();
             if !keys.is_empty() && keys.iter().all(|key| !key.is_empty()) {
                 self.0.push((edge, keys));
             }

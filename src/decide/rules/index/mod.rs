@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 pub use self::demands::Demands;
 use self::demands::{Edge, Key};
 pub(crate) use self::demands::{Field, Seen, Sketch};
-use crate::base::cold::CollectCold;
 
 /// A node of the tree. It knows rules by their places in a list.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +50,7 @@ type Enter<'e> = &'e mut dyn FnMut(&Index);
 impl Index {
     /// The index of the rules with these demands.
     pub(crate) fn new(demands: &[Demands]) -> Index {
-        Index::node(demands, (0..demands.len()).collect_cold(), &[])
+        Index::node(demands, (0..demands.len()).collect(), &[])
     }
 
     /// The first rule that `takes` a request. `see` says what the request has in a field.

@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 
 use super::host::Host;
-use crate::base::cold::SortCold;
 
 /// The names below which a store takes buckets in the host name. They are in small letters, and the longest
 /// comes first.
@@ -22,7 +21,7 @@ pub(crate) struct Address<'h> {
 impl Domains {
     /// The names must come from [`Domains::parse_one`].
     pub(crate) fn new(mut names: Vec<Box<str>>) -> Domains {
-        names.sort_cold_by_key(|name| std::cmp::Reverse(name.len()));
+        names.sort_by_key(|name| std::cmp::Reverse(name.len()));
         Domains(names.into())
     }
 
@@ -46,7 +45,7 @@ impl Domains {
     /// The names in the order of the alphabet.
     pub(crate) fn names(&self) -> Vec<String> {
         let mut names: Vec<_> = self.0.iter().map(ToString::to_string).collect();
-        names.sort_cold();
+        names.sort();
         names
     }
 

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::cold::CollectCold;
 use crate::config::Listener;
 
 /// What is known about one store.
@@ -60,7 +59,7 @@ impl Subject {
         Some(Subject {
             listener: listener.name.to_string(),
             protocol: listener.protocol.to_owned(),
-            hosts: several.hosts.iter().map(ToString::to_string).collect_cold(),
+            hosts: several.hosts.iter().map(ToString::to_string).collect(),
             service: listener
                 .sentinels
                 .as_ref()

@@ -6,7 +6,6 @@
 use std::collections::HashMap;
 use std::time::Instant;
 
-use crate::base::cold::{CollectCold, SortCold};
 use crate::config::Url;
 use crate::gate::upstream::asking::{PollError, Polled};
 use crate::gate::upstream::guide::{Finding, Known, Server};
@@ -181,7 +180,7 @@ impl Memory {
         let present = hosts.iter().position(|host| Some(&host.url) == present);
         let is_complete = hosts.iter().all(|host| host.polled.is_some());
         let is_fit = |at: &usize| hosts[*at].writable_since.is_some() && self.why_old(*at).is_none();
-        let fit: Vec<usize> = (0..hosts.len()).filter(is_fit).collect_cold();
+        let fit: Vec<usize> = (0..hosts.len()).filter(is_fit).collect();
         let troubles = self.troubles(hosts);
         let Some(chosen) = present.filter(|at| fit.contains(at)).or(fit.first().copied()) else {
             return match present.filter(|at| self.may_still_write(*at, &hosts[*at])) {
@@ -285,7 +284,7 @@ impl Memory {
 
     /// Two hosts take writes. After a quick switch-over, the answer of one may only be out of date.
     fn between(&mut self, hosts: &[Host], mut both: [usize; 2], present: Option<usize>) -> Option<Finding> {
-        both.sort_cold();
+        both.sort();
         let [one, other] = both.map(|at| &hosts[at]);
         let began = one.writable_since.max(other.writable_since);
         let is_confirmed = |host: &Host| host.polled.as_ref().map(|polled| polled.asked_at) >= began;
@@ -323,7 +322,7 @@ impl Memory {
             )),
             Err(error) => Some(error.of(&host.url)),
         };
-        hosts.iter().enumerate().filter_map(trouble).collect_cold()
+        hosts.iter().enumerate().filter_map(trouble).collect()
     }
 }
 

@@ -16,7 +16,6 @@ use super::address::addresses_of;
 use super::any_member::AnyMember;
 use super::asking::{Member, PollError, PollTimes, keep_asking};
 use super::guide::{Finding, Guide, Search};
-use crate::base::cold::CollectCold;
 use crate::config::{Upstream, Url};
 use crate::observe::UpstreamState;
 
@@ -34,7 +33,7 @@ pub(crate) fn search_writable<M: Member<Answer = Role>>(
         .hosts
         .iter()
         .map(|host| AnyMember::new(member(upstream.at(host))))
-        .collect_cold();
+        .collect();
     Box::pin(follow(guide, several.hosts, members))
 }
 
@@ -46,7 +45,7 @@ async fn follow(guide: Guide, urls: Vec<Url>, members: Vec<AnyMember<Role>>) {
         let sender = sender.clone();
         tasks.spawn(async move { keep_asking(&member, times, &Notify::new(), (at, sender)).await }.boxed());
     }
-    let mut hosts: Vec<Host> = urls.into_iter().map(Host::new).collect_cold();
+    let mut hosts: Vec<Host> = urls.into_iter().map(Host::new).collect();
     while let Some((at, polled)) = answers.recv().await {
         hosts[at].note_poll(polled, Instant::now());
         let present = guide.route.server();

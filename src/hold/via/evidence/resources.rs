@@ -9,7 +9,6 @@ use futures_util::future::select_ok;
 use tokio::time::timeout_at;
 
 use super::{Evidence, Missing, Repetition};
-use crate::base::cold::SortCold;
 use crate::endpoint::Endpoint;
 use crate::hold::via::Port;
 use crate::hold::via::request::Target;
@@ -29,10 +28,10 @@ pub(super) async fn first_unrepeated<'e>(evidence: &'e Evidence, ports: &[Arc<Po
         unasked: evidence.written.iter().collect(),
         written: HashMap::new(),
     };
-    search.unasked.sort_cold_by_key(|(_, sent_at)| **sent_at);
+    search.unasked.sort_by_key(|(_, sent_at)| **sent_at);
     let mut all: Vec<&Missing> = evidence.missing.values().collect();
     // Those that need no question come first.
-    all.sort_cold_by_key(|missing| (missing.repetition == Repetition::SameResource, missing.since));
+    all.sort_by_key(|missing| (missing.repetition == Repetition::SameResource, missing.since));
     let deadline = tokio::time::Instant::now() + SEARCH_MAX;
     for missing in all {
         let may_be_repeated =

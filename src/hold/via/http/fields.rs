@@ -5,7 +5,6 @@
 
 use super::head::Head;
 use super::signed::covers;
-use crate::base::cold::SortCold;
 use crate::hold::DEFAULT_HEADER;
 use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented, is_holder};
 use crate::hold::via::Port;
@@ -62,7 +61,7 @@ fn together(name: Option<&str>, list: Option<&str>, own: &Presented) -> (Option<
         .flat_map(|list| list.split(','))
         .map(str::trim)
         .collect();
-    entries.sort_cold();
+    entries.sort();
     entries.dedup();
     (name.map(str::to_owned), Some(entries.join(",")))
 }

@@ -9,7 +9,6 @@ use mysql_async::prelude::FromRow;
 use tokio::time::sleep;
 
 use super::Session;
-use crate::base::cold::CollectCold;
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::within;
 use crate::locks::sql::{self, TRY_MAX};
@@ -99,7 +98,7 @@ impl Session {
     /// 0 if nobody waits. It searches in the direction in which waiters move, so that it misses none.
     async fn last_place(&mut self) -> Result<u32, Trouble> {
         let case = |place| format!("WHEN IS_USED_LOCK({}) THEN {place} ", name_of(place));
-        let cases: String = (1..PLACES).rev().map(case).collect_cold();
+        let cases: String = (1..PLACES).rev().map(case).collect();
         let last = self.ask(&format!("SELECT CASE {cases} ELSE 0 END")).await?;
         Ok(last.unwrap_or(0))
     }

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 pub(crate) use self::error::MysqlUrlError;
 use super::SERVICE;
-use crate::base::cold::CollectCold;
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::options::{Options, flag};
 use crate::endpoint::tls::{Mode, Tls};
@@ -114,10 +113,7 @@ impl Sources<'_> {
                 _ if self.options.get("port").is_some() => Ok(vec![place("", None)?]),
                 _ => Ok(vec![self.usual_socket()]),
             },
-            (None, written) => written
-                .iter()
-                .map(|host| place(&host.name, host.port))
-                .collect_cold(),
+            (None, written) => written.iter().map(|host| place(&host.name, host.port)).collect(),
         }
     }
 

@@ -13,7 +13,6 @@ use tokio_postgres::config::ChannelBinding;
 pub(crate) use self::error::PostgresUrlError;
 use self::words::{ALWAYS, DEMANDS, KNOWN, UNLESS_FIXED, UNLESS_ORIGINAL};
 use super::SERVICE;
-use crate::base::cold::CollectCold;
 use crate::base::url::Host;
 use crate::endpoint::lock_url::{LockUrl, Whose};
 use crate::endpoint::options::{Options, plain};
@@ -166,14 +165,14 @@ impl<'a> Sources<'a> {
         let list = |name| {
             self.options
                 .get(name)
-                .map_or(Vec::new(), |all| all.split(',').collect_cold())
+                .map_or(Vec::new(), |all| all.split(',').collect())
         };
         let whose = self.url.whose();
         let addresses = list("hostaddr");
         let ports = list("port");
         // SQLAlchemy repeats the option for each host.
         let each = self.options.each("host").filter(|all| !all.is_empty());
-        let hosts: Vec<&str> = each.flat_map(|all| all.split(',')).collect_cold();
+        let hosts: Vec<&str> = each.flat_map(|all| all.split(',')).collect();
         let count = hosts.len().max(addresses.len()).max(1);
         let fits = |length: usize| length == 0 || length == count;
         if !fits(hosts.len()) || !fits(addresses.len()) || !(fits(ports.len()) || ports.len() == 1) {
@@ -182,7 +181,7 @@ impl<'a> Sources<'a> {
         let nth = |all: &[&str], at: usize| all.get(at).copied().unwrap_or_default().to_owned();
         let port = |at| nth(&ports, if ports.len() == 1 { 0 } else { at });
         let place = |at| Place::new(&nth(&hosts, at), &nth(&addresses, at), &port(at), whose);
-        (0..count).map(place).collect_cold()
+        (0..count).map(place).collect()
     }
 
     fn warn_of_unobeyed(&self, database: &str, warnings: &mut Vec<String>) {
@@ -283,8 +282,8 @@ impl Place {
 fn hosts_and_ports(url: &LockUrl, options: &Options) -> (String, String) {
     let name = |host: &Host| options::socket_in(&host.name).unwrap_or_else(|| host.name.clone());
     let port = |host: &Host| host.port.map(|port| port.to_string()).unwrap_or_default();
-    let hosts: Vec<String> = url.written.iter().map(name).collect_cold();
-    let mut ports: Vec<String> = url.written.iter().map(port).collect_cold();
+    let hosts: Vec<String> = url.written.iter().map(name).collect();
+    let mut ports: Vec<String> = url.written.iter().map(port).collect();
     if options.get("host").is_some() && ports.iter().all(String::is_empty) {
         ports.clear();
     }

@@ -20,7 +20,6 @@ use super::member::Member;
 use super::settings::{DEADLINE, Settings};
 use super::stamps::{Stamp, Stamps};
 use super::values::Keys;
-use crate::base::cold::CollectCold;
 use crate::locks::random_id;
 use crate::net::erased::{Erased, Question, erase};
 
@@ -109,7 +108,7 @@ impl Cluster {
         Cluster {
             stamp_key: keys.stamp(&random_id()).into_bytes(),
             keys,
-            members: members.collect_cold(),
+            members: members.collect(),
             preferred: watch::Sender::new(0),
             history: Mutex::default(),
             trouble: Mutex::new(None),

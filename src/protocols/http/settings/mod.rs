@@ -15,7 +15,6 @@ use self::words::{Method, SiteName, Status};
 use super::answer::Answer;
 use super::credentials::{CredentialKeys, Login, is_credential_field};
 use super::site::Site;
-use crate::base::cold::CollectCold;
 use crate::config::{
     Choice, Configured, Count, Credentials, Drain, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys,
     Optional, Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules_with,
@@ -255,7 +254,7 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
             rules: Arc::new(
                 RuleSet {
                     rules: rules.into(),
-                    safe_methods: safe_methods.collect_cold(),
+                    safe_methods: safe_methods.collect(),
                     paths: keys.paths,
                     unmatched: keys.unmatched,
                     former: Former::under(reader.guards()).with_s3(keys.s3.clone()),

@@ -5,7 +5,6 @@ use super::words::{
     CookieName, Host, MatchedField, Method, OptionalPathField, PathPattern, QueryName, TextPattern,
     TokenField,
 };
-use crate::base::cold::CollectCold;
 use crate::config::{
     Choice, Flag, FormatKeys, Linted, List, OneOrMore, Optional, Pairs, Placed, ReadRule, Reader, TermKeys,
     Text, TokenExpression, WithPlace, fences_of, warn_of_shadows, warning_about_resource,
@@ -124,7 +123,7 @@ impl TokenKeys {
         let carrier = match (self.header, self.query, self.cookie) {
             (Some(names), _, _) => {
                 check_duplicates(reader, names.iter())?;
-                Carrier::Header(names.into_iter().map(|name| name.value).collect_cold())
+                Carrier::Header(names.into_iter().map(|name| name.value).collect())
             }
             (None, Some(name), _) => Carrier::Query(name),
             (None, None, Some(name)) => Carrier::Cookie(name),
@@ -296,7 +295,7 @@ impl RuleKeys {
         let path = self.r#match.path.clone().unwrap_or_else(Pattern::any);
         let fences = fences.into_iter().filter_map(|fence| fence.build(reader, &path));
         Some(ReadRule {
-            fences: fences.collect_cold(),
+            fences: fences.collect(),
             terms: self.terms.clone(),
             keys: self,
         })
@@ -313,7 +312,7 @@ impl RuleKeys {
                 ..terms
             },
             path: matches.path.clone().unwrap_or_else(Pattern::any),
-            methods: methods.map(|methods| methods.iter().map(|method| method.value.clone()).collect_cold()),
+            methods: methods.map(|methods| methods.iter().map(|method| method.value.clone()).collect()),
             conditions: Conditions {
                 hosts: matches.host.clone().unwrap_or_default().into(),
                 headers: patterns(matches.headers.as_deref()),
@@ -372,5 +371,5 @@ fn patterns(pairs: Option<&[FieldPattern]>) -> Box<[(Box<str>, ValuePattern)]> {
     let pairs = pairs.unwrap_or_default().iter();
     pairs
         .map(|(name, value)| (name.value.clone(), value.clone()))
-        .collect_cold()
+        .collect()
 }

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use super::words::{Host, Method, PathPattern, TextPattern};
-use crate::base::cold::CollectCold;
 use crate::config::{Lint, nearest};
 use crate::decide::rules::{Action, Conditions, Pattern, Policy, Rule, Syntax, warning_about_glob};
 
@@ -40,7 +39,7 @@ impl Lint for Method {
         if is_known(&method) {
             return None;
         }
-        let several: Vec<&str> = method.split(['|', '+', '&']).collect_cold();
+        let several: Vec<&str> = method.split(['|', '+', '&']).collect();
         let cure = match &*method {
             _ if several.len() > 1 => format!("write a list, as [{}]", several.join(", ")),
             "ANY" | "ALL" | "WRITE" | "WRITES" => "a rule without methods takes all writes".into(),
@@ -116,7 +115,7 @@ impl<'r> Folders<'r> {
         let folders = paths.flat_map(|path| path.match_indices('/').map(move |(at, _)| &path[..at]));
         let is_wide = |rule: &Rule| rule.action == Action::Fence && rule.path.is_open();
         Folders {
-            with_rules: folders.collect_cold(),
+            with_rules: folders.collect(),
             are_open: unmatched_writes == Policy::Pass || rules.iter().any(is_wide),
         }
     }

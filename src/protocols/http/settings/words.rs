@@ -1,6 +1,5 @@
 //! Single values of the configuration that are about HTTP: methods, names of fields, and patterns.
 
-use crate::base::cold::CollectCold;
 use crate::config::{Form, Item, Kind, Reader, Shape, whole};
 use crate::decide::rules::{HostPattern, Pattern, ValuePattern, is_field_name};
 use crate::scalars;
@@ -70,7 +69,7 @@ fn method(text: &str) -> Result<Box<str>, String> {
         let words: Vec<&str> = text
             .split([',', ' ', '/', ';'])
             .filter(|word| is_field_name(word))
-            .collect_cold();
+            .collect();
         return Err(match words.len() {
             0 | 1 => format!("{text:?} is not an HTTP method"),
             _ => format!(

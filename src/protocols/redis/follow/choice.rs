@@ -6,7 +6,6 @@
 use std::time::{Duration, Instant};
 
 use self::Unconfirmed::{Disputed, OlderEpoch, Promoting, TooFew};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::config::Url;
 
 /// What one Sentinel says.
@@ -69,7 +68,7 @@ impl Memory {
         now: Instant,
     ) -> Choice {
         let answers = views.len();
-        views.sort_cold_by_key(|view| (&view.id, std::cmp::Reverse(view.epoch)));
+        views.sort_by_key(|view| (&view.id, std::cmp::Reverse(view.epoch)));
         views.dedup_by_key(|view| &view.id);
         let listed = listed - (answers - views.len());
         let voters = views.iter().map(|view| view.voters).fold(listed, usize::max);
@@ -86,7 +85,7 @@ impl Memory {
                 .iter()
                 .copied()
                 .filter(|view| view.primary == *primary)
-                .collect_cold()
+                .collect()
         };
         let mut named = views.iter().map(|view| &view.primary);
         let undisputed = named

@@ -17,7 +17,6 @@ use self::server::Server;
 use super::credentials::User;
 use super::link::OwnUser;
 use super::settings::Settings;
-use crate::base::cold::CollectCold;
 use crate::config::{SentinelAccess, Several, Upstream, Url};
 use crate::gate::upstream::{
     Finding, Guide, PollError, PollTimes, Polled, Role, Search, keep_asking, search_writable,
@@ -84,7 +83,7 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
                 }
             }
         }
-        let answered = views.iter().flatten().flatten().collect_cold();
+        let answered = views.iter().flatten().flatten().collect();
         let choice = guide.with_memory(|memory: &mut Memory, known, _| {
             memory.choose(answered, views.len(), &mut known.epoch, Instant::now())
         });
@@ -110,7 +109,7 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
         });
         let role = candidate.as_ref().and_then(|candidate| candidate.role.as_ref());
         let is_complete = views.iter().all(Option::is_some);
-        if let Some(finding) = finding(choice, role, &guide, (silent.collect_cold(), is_complete)) {
+        if let Some(finding) = finding(choice, role, &guide, (silent.collect(), is_complete)) {
             guide.tell(finding);
         }
     }

@@ -8,7 +8,6 @@ use tokio::time::{sleep, timeout};
 
 use super::choice::View;
 use super::server::refusal;
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::clients::redis::Connection;
 use crate::clients::redis::replies::{Instance, primary_address};
@@ -85,7 +84,7 @@ impl Sentinel {
 
     async fn subscribe(&self, wake: &Notify) -> Result<(), PollError> {
         let mut link = self.open().await?;
-        let words = SUBSCRIBE.split(' ').map(str::as_bytes).collect_cold::<Vec<_>>();
+        let words = SUBSCRIBE.split(' ').map(str::as_bytes).collect::<Vec<_>>();
         link.send(&[&words]).await?;
         loop {
             // After an error nothing comes, and the gate only polls.

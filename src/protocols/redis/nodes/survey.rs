@@ -13,7 +13,6 @@ use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 use crate::base::Buf;
-use crate::base::cold::CollectCold;
 use crate::config::{Listener, Target, Url};
 use crate::gate::upstream;
 use crate::net::as_libpq::{self, Checked};
@@ -110,7 +109,7 @@ impl Survey {
             };
             Some((address, answer.map(|answer| (answer, Instant::now())).or(known)?))
         });
-        let answers = join_all_send(answers).await.into_iter().flatten().collect_cold();
+        let answers = join_all_send(answers).await.into_iter().flatten().collect();
         Survey {
             began,
             findings,
@@ -148,7 +147,7 @@ impl Backend {
         let resolving = async { self.in_time(lookup_host(self.address()?)).await };
         let (addresses, asked) = join(resolving, self.ask(&mut found, spares_plain)).await;
         if let Some(addresses) = addresses {
-            found.addresses = addresses.collect_cold();
+            found.addresses = addresses.collect();
         }
         found.trouble = asked.err();
         found
@@ -172,7 +171,7 @@ impl Backend {
                     found.members = String::from_utf8_lossy(&text)
                         .lines()
                         .filter_map(Member::read)
-                        .collect_cold();
+                        .collect();
                     return Ok(());
                 }
                 Value::Error(text) if !text.starts_with(b"ERR") => {
@@ -185,7 +184,7 @@ impl Backend {
         if let [_, Value::Text(name), Value::Integer(_port), ..] = role.list() {
             let name = String::from_utf8_lossy(name).into_owned();
             if let Some(addresses) = self.in_time(lookup_host((name.clone(), 0))).await {
-                found.primary = Some((name, addresses.map(|address| address.ip()).collect_cold()));
+                found.primary = Some((name, addresses.map(|address| address.ip()).collect()));
             }
         }
         Ok(())
@@ -210,11 +209,7 @@ impl Findings {
 impl Member {
     fn read(line: &str) -> Option<Member> {
         let line = NodeLine::read(line)?;
-        let slots = line
-            .slots()
-            .iter()
-            .map(|slots| (*slots).to_owned())
-            .collect_cold();
+        let slots = line.slots().iter().map(|slots| (*slots).to_owned()).collect();
         let node = line.node;
         Some(Member { node, slots })
     }

@@ -8,7 +8,6 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::base::cold::CollectCold;
 use crate::config::Url;
 use crate::protocols::redis::credentials::User;
 
@@ -44,5 +43,5 @@ pub(super) fn available(upstream: &Url) -> Vec<Login> {
     logins
         .filter(|shared| shared.upstream == *upstream)
         .map(|shared| shared.login.clone())
-        .collect_cold()
+        .collect()
 }

@@ -22,7 +22,6 @@ pub(super) use self::survey::{Rights, Survey, Surveyed};
 use super::link::{OwnUser, connect, log_in};
 use super::run::{INFO, run_id};
 use super::settings::Settings;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof, Session};
@@ -41,7 +40,7 @@ pub(super) async fn prove(
     let present = route.and_then(|route| route.server());
     let mut findings = vec![unprovable("this version can't read the session's record"); cases.len()];
     let mut servers = by_server(upstream, cases);
-    servers.sort_cold_by_key(|(server, _)| Some(server) != present.as_ref());
+    servers.sort_by_key(|(server, _)| Some(server) != present.as_ref());
     for (server, sessions) in servers {
         // A primary that was replaced may be frozen or busy for ever, and must not hold up the new one.
         let is_former = present.as_ref().is_some_and(|present| *present != server);
@@ -60,9 +59,9 @@ pub(super) async fn prove(
             deadline,
             silent: "the session's server doesn't answer",
         };
-        let addresses: Vec<_> = sessions.iter().map(|session| session.address).collect_cold();
+        let addresses: Vec<_> = sessions.iter().map(|session| session.address).collect();
         let ask = |visit: Visit| {
-            let own = visit.places.iter().map(|at| sessions[*at].clone()).collect_cold();
+            let own = visit.places.iter().map(|at| sessions[*at].clone()).collect();
             let is_former = is_former || visit.is_former;
             findings_at(Visit { is_former, ..visit }, &logins, &cover, own)
         };
@@ -239,13 +238,13 @@ async fn check(
     let mut findings = Vec::with_capacity(sessions.len());
     for sessions in sessions.chunks(KILLS_MAX) {
         let own = sessions.iter().filter(|session| obstacle(session).is_none());
-        let ids: Vec<String> = own.map(|session| session.id.to_string()).collect_cold();
+        let ids: Vec<String> = own.map(|session| session.id.to_string()).collect();
         let kills = ids
             .iter()
             .map(|id| ["CLIENT", "KILL", "ID", id].map(str::as_bytes));
-        let kills: Vec<[&[u8]; 4]> = kills.collect_cold();
+        let kills: Vec<[&[u8]; 4]> = kills.collect();
         // A server may close a client later than it answers. So only a second kill that finds nobody is proof.
-        let twice: Vec<&[&[u8]]> = kills.iter().flat_map(|kill| [&kill[..]; 2]).collect_cold();
+        let twice: Vec<&[&[u8]]> = kills.iter().flat_map(|kill| [&kill[..]; 2]).collect();
         link.send(&twice).await?;
         for session in sessions {
             findings.push(match obstacle(session) {
@@ -266,7 +265,7 @@ async fn check(
         ((Finding::Gone, false), Some(why)) => Finding::Unprovable(NoProof::Uncovered(Arc::clone(why))),
         ((finding, _), _) => finding,
     });
-    Ok(weighed.collect_cold())
+    Ok(weighed.collect())
 }
 
 /// Also says whether the first kill has found the session.

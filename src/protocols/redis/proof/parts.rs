@@ -3,7 +3,6 @@
 //! A module can give a command to a thread. A script or a change of a key can start that too, so the modules of the
 //! server count, and not the commands of the session.
 
-use crate::base::cold::{CollectCold, SortCold};
 use crate::clients::redis::replies::info_fields;
 use crate::config::Cover;
 use crate::protocols::redis::control::{Control, ControlError};
@@ -28,9 +27,9 @@ pub(super) fn modules(answer: &Value) -> Option<Vec<String>> {
     // In a cluster, `search` passes changes of an index on to the other nodes.
     let is_alone = answer.get(b"mode").and_then(Value::text) == Some(b"standalone");
     let name = |module: &Value| Some(String::from_utf8_lossy(module.get(b"name")?.text()?).into_owned());
-    let mut names: Vec<String> = all.iter().map(name).collect_cold::<Option<_>>()?;
+    let mut names: Vec<String> = all.iter().map(name).collect::<Option<_>>()?;
     names.retain(|name| !(WRITE_IN_PLACE.contains(&&**name) || is_alone && name == "search"));
-    names.sort_cold();
+    names.sort();
     Some(names)
 }
 

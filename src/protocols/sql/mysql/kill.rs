@@ -15,7 +15,6 @@ use super::Mysql;
 use super::own::Own;
 use super::packets::Packets;
 use crate::base::Secret;
-use crate::base::cold::CollectCold;
 use crate::clients::mysql;
 use crate::config::{Target, Url};
 use crate::gate::upstream::Conn;
@@ -145,7 +144,7 @@ pub async fn kill_overtaken(at: &ServerRun, server: &mut Conn, login: &LoginPack
         .iter()
         .filter(|target| target.server.is(at))
         .cloned()
-        .collect_cold();
+        .collect();
     for target in targets {
         let mut state = target.state.lock().await;
         // Its session may have withdrawn it meanwhile.

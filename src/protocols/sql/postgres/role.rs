@@ -4,7 +4,6 @@ use tokio_postgres::config::ChannelBinding;
 use tokio_postgres::{Config, Error, SimpleQueryMessage, SimpleQueryRow};
 
 use crate::base::Secret;
-use crate::base::cold::CollectCold;
 use crate::clients::postgres::{self, Connection, has_class, text_of};
 use crate::config::Upstream;
 use crate::gate::upstream::{self, Guide, Member, PollError, Role, Search, Timeline, search_writable};
@@ -143,7 +142,7 @@ impl SqlConnection for Link {
         })?;
         Ok(rows
             .filter_map(|row| text(Some(&row), 0).map(str::to_owned))
-            .collect_cold())
+            .collect())
     }
 }
 

@@ -12,7 +12,6 @@ use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 use super::{Identity, ProofState, SessionQueries, SqlConnection, look};
-use crate::base::cold::CollectCold;
 use crate::config::Cover;
 use crate::decide::proof::{Case, Checker, Finding, NoProof};
 use crate::decide::rules::verdict::Verdict;
@@ -179,7 +178,7 @@ impl SessionCheck {
             checker: Checker::at(gate.listener.upstream.to_string()),
             own: own.unwrap_or_else(|| Err(NOT_ASKED.into())).map(|own| *own),
             cover: holder.cover(),
-            resources: claims.all().map(|claim| claim.resource.to_owned()).collect_cold(),
+            resources: claims.all().map(|claim| claim.resource.to_owned()).collect(),
             patience: gate.settings.response_timeout,
             seen: 0,
             looked_at: Instant::now(),
@@ -246,7 +245,7 @@ impl SessionCheck {
         let found = cases.iter().cloned().zip(findings);
         let found: Vec<_> = found
             .filter_map(|(case, finding)| Some((case, finding.filter(counts)?)))
-            .collect_cold();
+            .collect();
         self.tell(&found);
         self.keeper.report(found);
         if self.checker.has_seen(&cases) {

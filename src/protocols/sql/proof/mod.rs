@@ -23,7 +23,6 @@ pub(crate) use self::trial::try_rights;
 use super::Dialect;
 pub(crate) use super::identity::{Identity, ProofState};
 use super::link::End;
-use crate::base::cold::CollectCold;
 use crate::config::{Cover, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof};
 use crate::gate::PROOF_MAX;
@@ -151,7 +150,7 @@ pub(crate) async fn prove<
     cover: &Cover,
     open: impl Fn(&Url, &Upstream, Option<&str>) -> F + Sync,
 ) -> Vec<Finding> {
-    let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect_cold();
+    let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect();
     let is_at = |at: usize, server: &Url| {
         let identity = identities[at].as_ref();
         identity.is_some_and(|identity| identity.server == server.to_string())
@@ -163,7 +162,7 @@ pub(crate) async fn prove<
     let patience = PROOF_MAX / (servers.len() as u32 + 1);
     let mut findings = vec![Finding::Unprovable(UNKNOWN.into()); cases.len()];
     for server in &servers {
-        let places: Vec<usize> = (0..cases.len()).filter(|at| is_at(*at, server)).collect_cold();
+        let places: Vec<usize> = (0..cases.len()).filter(|at| is_at(*at, server)).collect();
         let lookout = Lookout {
             server: &upstream.at(server),
             route,
@@ -173,13 +172,13 @@ pub(crate) async fn prove<
         let addresses: Vec<_> = places
             .iter()
             .map(|at| identities[*at].as_ref()?.address)
-            .collect_cold();
+            .collect();
         let ask = |visit: Visit| {
             let own = visit
                 .places
                 .iter()
                 .map(|at| Arc::clone(&cases[places[*at]]))
-                .collect_cold();
+                .collect();
             let open = &open;
             findings_at::<D, L, F>(move |database| open(server, &visit.server, database), cover, own)
         };
@@ -203,7 +202,7 @@ async fn findings_at<D: SessionQueries, L: SqlConnection, F: Future<Output = Res
         Ok::<_, Arc<str>>(found)
     };
     match looking.await {
-        Ok(found) => found.into_iter().flatten().collect_cold(),
+        Ok(found) => found.into_iter().flatten().collect(),
         Err(why) => vec![Finding::Unprovable(why.into()); cases.len()],
     }
 }
@@ -281,8 +280,8 @@ async fn look<D: SessionQueries>(
             .then_some(other)
             .ok_or_else(|| ELSEWHERE.into())
     };
-    let identities: Vec<_> = cases.iter().map(here).collect_cold();
-    let sessions: Vec<&Identity> = identities.iter().flatten().collect_cold();
+    let identities: Vec<_> = cases.iter().map(here).collect();
+    let sessions: Vec<&Identity> = identities.iter().flatten().collect();
     let mut found = Vec::new();
     if !sessions.is_empty() && conn.is_free() {
         found = match D::end(conn, &sessions).await {
@@ -298,7 +297,7 @@ async fn look<D: SessionQueries>(
         Ok(_) => found.next(),
         Err(why) => Some(Finding::Unprovable(why)),
     };
-    Ok(identities.into_iter().map(finding).collect_cold())
+    Ok(identities.into_iter().map(finding).collect())
 }
 
 /// Takes proof back for the sessions whose work may outlive them. `database` is that of the connection.

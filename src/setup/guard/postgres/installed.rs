@@ -3,7 +3,6 @@
 use serde::Deserialize;
 
 use super::{TREE, body, table_literal};
-use crate::base::cold::CollectCold;
 use crate::setup::guard::{Flaw, Format, PREFIX, Policy, TableName, is_same_code};
 
 /// The named table, which comes first, or one below it.
@@ -42,7 +41,7 @@ pub(in crate::setup::guard) fn judge(rows: &[String]) -> Result<Policy, Flaw> {
     let members: Vec<Member> = rows
         .iter()
         .map(|row| serde_json::from_str(row))
-        .collect_cold::<Result<_, _>>()?;
+        .collect::<Result<_, _>>()?;
     let table = members.first().ok_or(Flaw::NoTable)?;
     let first = table.triggers.first().ok_or(Flaw::Missing)?;
     let policy = Policy::of_body(&first.body).ok_or_else(|| Flaw::Changed(first.name.clone()))?;

@@ -8,7 +8,6 @@ use hyper::Response;
 use memchr::memmem::find;
 
 use super::login;
-use crate::base::cold::CollectCold;
 use crate::setup::draft::{Draft, Position, Yaml, yaml};
 use crate::setup::stores::drafting::{firewall, source_for_store, upstream_tls};
 use crate::setup::stores::location::{Location, own_listeners};
@@ -95,7 +94,7 @@ async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result
 
 fn all_rules(draft: &mut Draft, listener: &str, folders: &[Location<'_>]) -> Vec<Yaml> {
     let each = folders.iter().flat_map(|folder| rules(draft, listener, folder));
-    each.collect_cold()
+    each.collect()
 }
 
 fn rules(draft: &mut Draft, listener: &str, folder: &Location<'_>) -> Vec<Yaml> {

@@ -4,7 +4,6 @@ use std::io;
 
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 
-use crate::base::cold::CollectCold;
 use crate::clients::http::{Login, PASSWORD};
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, Yaml, yaml};
@@ -39,7 +38,7 @@ pub(super) async fn clients(
             None => yaml! { name: "job", bearer: yaml! { token_file: file } },
         })
     };
-    logins.into_iter().map(client).collect_cold()
+    logins.into_iter().map(client).collect()
 }
 
 /// Whether a listener of the file asks the right site, and takes the logins of these folders.
@@ -73,7 +72,7 @@ async fn obstacle(draft: &mut Draft, folder: &Location<'_>) -> io::Result<Option
         let challenges: String = challenges
             .flat_map(|value| value.to_str())
             .map(str::to_lowercase)
-            .collect_cold();
+            .collect();
         return match challenges.is_empty() || challenges.contains("basic") || challenges.contains("bearer") {
             true => Err(io::Error::other(format!(
                 "the store refuses the job's login; put its user into the URL, and its password into {PASSWORD}"

@@ -1,7 +1,6 @@
 //! The other spellings of a path that some store takes for the same file.
 
 use super::file::File;
-use crate::base::cold::CollectCold;
 use crate::base::percent::encoded_path;
 use crate::clients::{ClientError, Rejection};
 use crate::setup::outcome::Outcome;
@@ -32,10 +31,7 @@ pub(super) async fn lacks_s3(file: &mut File<'_>) -> Option<&'static str> {
 
 /// Other targets for a path, each with the cure if it gets past the fence. Each differs in one segment or slash.
 fn of_path(path: &str) -> Vec<Spelling> {
-    let segments: Vec<&str> = path
-        .split('/')
-        .filter(|segment| !segment.is_empty())
-        .collect_cold();
+    let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
     let mut all = Vec::new();
     for (at, segment) in segments.iter().enumerate() {
         let before = encoded_path(&segments[..at].join("/"));
@@ -45,7 +41,7 @@ fn of_path(path: &str) -> Vec<Spelling> {
             format!("{before}{}{after}", encoded_path(&other_case(segment))),
             FOLD,
         ));
-        let all_encoded: String = segment.bytes().map(|byte| format!("%{byte:02X}")).collect_cold();
+        let all_encoded: String = segment.bytes().map(|byte| format!("%{byte:02X}")).collect();
         all.push((format!("{before}/{all_encoded}{after}"), NARROW));
         all.extend([".", "%20", ";a"].map(|end| (format!("{before}{own}{end}{after}"), NARROW)));
         if let Some(rest) = after.strip_prefix('/') {

@@ -11,7 +11,6 @@ use tokio::time::sleep;
 
 use super::file::{File, host};
 use crate::base::Buf;
-use crate::base::cold::CollectCold;
 use crate::clients::http::{Head, Login};
 use crate::clients::{ClientError, Rejection, in_time};
 use crate::hold::Token;
@@ -173,7 +172,7 @@ fn request(login: &Login, (host, target): (&str, &str), framing: Framing, byte: 
     let lines: String = fields
         .iter()
         .map(|(name, value)| format!("{name}: {value}\r\n"))
-        .collect_cold();
+        .collect();
     Ok([
         format!("PUT {target} HTTP/1.1\r\n{lines}connection: close\r\n\r\n").into_bytes(),
         body,

@@ -7,7 +7,6 @@ use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, Opts, OptsBuilder, Row};
 
 use super::Mysql;
-use crate::base::cold::CollectCold;
 use crate::clients::ClientError;
 use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in, options_for};
 use crate::endpoint::{Endpoint, Login, named_file, variable};
@@ -23,7 +22,7 @@ impl Database for Mysql {
         let rows = rows_of(&mut connection, statements).await;
         let _has_ended_already = connection.disconnect().await;
         let rows = rows.map_err(|error| Failure::Statement(error.into()))?;
-        Ok(rows.iter().filter_map(|row| row.get_opt(0)?.ok()).collect_cold())
+        Ok(rows.iter().filter_map(|row| row.get_opt(0)?.ok()).collect())
     }
 
     fn set_for_transaction(&self, values: &[(&str, &str)]) -> String {

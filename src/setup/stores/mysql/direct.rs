@@ -6,7 +6,6 @@ use mysql_async::{DriverError, Error, Opts, SslOpts};
 use regex::Regex;
 
 use super::client::{PASSWORDS, filed_pair, with_login};
-use crate::base::cold::CollectCold;
 use crate::clients::mysql::{self, COMMAND_DENIED, LOGIN_DENIED, log_in, options_for};
 use crate::clients::{ClientError, in_time};
 use crate::endpoint::tls::{Mode, Tls};
@@ -117,7 +116,7 @@ pub(super) fn judge_grant(line: &str, database: &str) -> Option<Verdict> {
         .split(',')
         .map(str::trim)
         .filter(|right| !READS.contains(right))
-        .collect_cold();
+        .collect();
     if rights.is_empty() {
         return None;
     }

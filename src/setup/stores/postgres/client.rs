@@ -5,7 +5,6 @@ use tokio_postgres::{Config, SimpleQueryMessage};
 
 use super::Postgres;
 use super::demand::Demand;
-use crate::base::cold::CollectCold;
 use crate::clients::ClientError;
 use crate::clients::postgres::{Connection, log_in};
 use crate::endpoint::tls::Tls;
@@ -35,7 +34,7 @@ impl Database for Postgres {
             _ => None,
         };
         let messages = messages.map_err(|error| Failure::Statement(error.into()))?;
-        Ok(messages.into_iter().filter_map(first).collect_cold())
+        Ok(messages.into_iter().filter_map(first).collect())
     }
 
     fn set_for_transaction(&self, values: &[(&str, &str)]) -> String {

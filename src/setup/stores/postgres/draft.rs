@@ -8,7 +8,6 @@ use serde::Deserialize;
 
 use super::logins::{MAINTENANCE, checked_demand, maintenance, requires_password};
 use super::{Postgres, lock_down};
-use crate::base::cold::CollectCold;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::{Listener, Owner, Rule};
 use crate::setup::draft::{Draft, Position, Yaml, shell, yaml};
@@ -116,7 +115,7 @@ fn extend(draft: &mut Draft, listener: &Listener, accounts: &[Account<'_>], reso
     let rules = accounts
         .iter()
         .flat_map(|account| account.named_rules(draft, &fence, None));
-    let rules = rules.collect_cold();
+    let rules = rules.collect();
     draft.extend(listener, rules, Position::First)
 }
 
@@ -161,10 +160,10 @@ impl Reach {
     /// Another application's database may be open to this host, and closed to those of the job. Those of `other_jobs` have
     /// their own locks.
     async fn of(draft: &mut Draft, account: &Account<'_>, other_jobs: &[String]) -> io::Result<Reach> {
-        let mut closed: BTreeSet<String> = other_jobs.iter().cloned().collect_ordered();
+        let mut closed: BTreeSet<String> = other_jobs.iter().cloned().collect();
         closed.retain(|database| !MAINTENANCE.contains(&&**database) && database != REPLICATION);
         if !draft.lends_address() {
-            return Ok(Reach::AllBut(closed.into_iter().collect_cold()));
+            return Ok(Reach::AllBut(closed.into_iter().collect()));
         }
         let facts = Facts::of(account).await?;
         let mut open = account.databases.clone();
@@ -176,7 +175,7 @@ impl Reach {
         Ok(match facts.filter(|facts| facts.may_create) {
             Some(Facts { all, .. }) => {
                 closed.extend(all.into_iter().filter(|database| !open.contains(database)));
-                Reach::AllBut(closed.into_iter().collect_cold())
+                Reach::AllBut(closed.into_iter().collect())
             }
             None => Reach::Only(open),
         })

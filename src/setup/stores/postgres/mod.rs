@@ -14,7 +14,6 @@ use async_trait::async_trait;
 use self::demand::Demand;
 use super::sql::{self, Table};
 use super::{Answers, Data, Profile, Reception, Scratch, Store, Stranger};
-use crate::base::cold::CollectCold;
 use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login};
 use crate::hold::OwnPort;
@@ -60,7 +59,7 @@ impl Store for Postgres {
     }
 
     fn accounts_to_try(&self, job: &Login) -> Option<Vec<String>> {
-        Some(job.user.iter().cloned().chain(["postgres".into()]).collect_cold())
+        Some(job.user.iter().cloned().chain(["postgres".into()]).collect())
     }
 
     async fn receive(&self, stranger: Stranger<'_>, url: &Endpoint) -> Result<Reception, ClientError> {

@@ -1,6 +1,5 @@
 //! A connection to Redis with the login of a URL.
 
-use crate::base::cold::CollectCold;
 use crate::clients::redis::{Connection, PASSWORD};
 use crate::clients::{ClientError, Rejection, variable};
 use crate::endpoint::Endpoint;
@@ -29,7 +28,7 @@ impl Client {
                 .into_iter()
                 .chain(login.user.as_deref())
                 .chain([&*password])
-                .collect_cold();
+                .collect();
             // The error is not shown, because it may repeat the password.
             redis.password = redis.ask(&words).await.is_ok().then_some(password);
         } else if let Some(user) = &login.user {

@@ -3,7 +3,6 @@
 
 use std::io;
 
-use crate::base::cold::CollectCold;
 use crate::clients::redis::{Connection, NoReply, PASSWORD};
 use crate::clients::{ClientError, connect, in_time, variable};
 use crate::endpoint::Login;
@@ -82,7 +81,7 @@ async fn write(connection: &mut Connection, probe: &Probe<'_>, how: &str) -> io:
 }
 
 async fn ask(connection: &mut Connection, words: &[&str]) -> io::Result<Value> {
-    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect_cold();
+    let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
     match in_time(connection.ask(&words)).await {
         Ok(reply @ (Value::Text(_) | Value::Error(_) | Value::Integer(_))) => Ok(reply),
         Err(NoReply::Io(error)) => Err(error),

@@ -5,7 +5,6 @@ use std::net::IpAddr;
 
 use super::client::Client;
 use super::scheme;
-use crate::base::cold::CollectCold;
 use crate::base::url::Host;
 use crate::clients::connect;
 use crate::clients::redis::replies::{Instance, address, info_fields};
@@ -101,9 +100,9 @@ impl Layout {
             .list()
             .iter()
             .filter(|one| service.as_ref().is_none_or(|service| name(one) == *service))
-            .collect_cold();
+            .collect();
         let [primary] = meant[..] else {
-            let names: Vec<String> = all.list().iter().map(name).collect_cold();
+            let names: Vec<String> = all.list().iter().map(name).collect();
             return Err(io::Error::other(format!(
                 "write redis+sentinel://{first}/NAME, with one of these names: {}",
                 names.join(", ")
@@ -116,7 +115,7 @@ impl Layout {
                 [first]
                     .into_iter()
                     .chain(others.list().iter().filter_map(|one| Instance::read(one).address))
-                    .collect_cold::<Vec<_>>(),
+                    .collect::<Vec<_>>(),
             )
         };
         let servers = with_all(Instance::read(primary).address.unwrap_or_default(), "REPLICAS").await?;
@@ -173,7 +172,7 @@ impl Layout {
                 direct,
             })
         };
-        self.servers.iter().map(of_server).collect_cold()
+        self.servers.iter().map(of_server).collect()
     }
 }
 
@@ -190,7 +189,7 @@ fn addresses_of(url: &Endpoint, nodes: &[NodeLine<'_>]) -> Vec<String> {
         .iter()
         .filter(|node| !node.is("myself"))
         .filter_map(announced);
-    [own].into_iter().chain(others).collect_cold()
+    [own].into_iter().chain(others).collect()
 }
 
 /// The address of a Sentinel that watches this server, and its name for it. Each one announces both every two seconds.
@@ -206,7 +205,7 @@ async fn greeting_sentinel(redis: &mut Client) -> Option<(String, String)> {
         .filter(|count| *count > 0)?;
     redis.ask(&["SUBSCRIBE", CHANNEL]).await.ok()?;
     let message = redis.reply().await.ok()?;
-    let words: Vec<&str> = message.list().get(2)?.as_str()?.split(',').collect_cold();
+    let words: Vec<&str> = message.list().get(2)?.as_str()?.split(',').collect();
     Some((address(words[0], words.get(1)?)?, (*words.get(4)?).to_owned()))
 }
 

@@ -3,6 +3,7 @@
 //!
 //! If the store gets the job's own signature, only the address tells the gate from the job.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
@@ -11,7 +12,6 @@ use serde_json::json;
 use super::keys::{KeyFiles, Signer};
 use super::own_signature::sts_of;
 use super::{is_amazon, is_minio};
-use crate::base::cold::CollectCold;
 use crate::clients::aws::Keys;
 use crate::setup::draft::{Draft, shell};
 use crate::setup::stores::drafting::{firewall, source_for_store};
@@ -131,7 +131,7 @@ fn by_bucket_policy(buckets: &[Location<'_>], gate: IpAddr) -> String {
     format!(
         "Amazon S3: add this to the statements of the bucket's policy. It stops all writers but the gate. Without a VPC endpoint, \
          write the gate's public address, which the job must not share. The job must not be able to change that policy:{}",
-        each.collect_cold::<String>()
+        each.collect::<String>()
     )
 }
 
@@ -144,7 +144,7 @@ fn denying_policy(buckets: &[Location<'_>]) -> String {
         let bucket = path.split('/').next().unwrap_or_default();
         [format!("arn:aws:s3:::{bucket}"), format!("arn:aws:s3:::{path}/*")]
     });
-    let resources = resources.collect_distinct();
+    let resources: BTreeSet<_> = resources.collect();
     let statement = json!({ "Effect": "Deny", "Action": actions, "Resource": resources });
     json!({ "Version": "2012-10-17", "Statement": [statement] }).to_string()
 }

@@ -7,7 +7,6 @@
 use std::io;
 
 use super::{Database, Way, login_of};
-use crate::base::cold::CollectCold;
 use crate::clients::{ClientError, Rejection};
 use crate::endpoint::{Endpoint, UrlError};
 use crate::setup::draft::{self, Draft, LockStep, Target, Yaml, yaml};
@@ -50,7 +49,7 @@ impl<'u> Account<'u> {
                 server,
                 user: login.user.unwrap_or_default(),
                 password: login.password,
-                databases: urls.iter().map(|url| url.login().place).collect_cold(),
+                databases: urls.iter().map(|url| url.login().place).collect(),
                 urls,
                 entrance: None,
                 missing: Vec::new(),

@@ -3,7 +3,6 @@
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
 
 use super::values::{LOST, none_newer, order, read_level, read_want, revision_is, write_level, write_want};
-use crate::base::cold::CollectCold;
 use crate::decide::crew::{Act, GateId, Level, Test, View};
 use crate::decide::owner::Revision;
 use crate::decide::proof::NameId;
@@ -99,7 +98,7 @@ impl<'s> Subject<'s> {
                 };
             }
             if fork(acts).is_none() {
-                break ranges_read(&taken).collect_cold();
+                break ranges_read(&taken).collect();
             }
             answer = taken.op_responses().pop();
         };
@@ -138,11 +137,11 @@ impl<'s> Subject<'s> {
             .chain(ranges)
             .flat_map(|test| self.test(test))
             .chain(is_free)
-            .collect_cold()
+            .collect()
     }
 
     fn acts(&self, acts: &[Act]) -> Vec<TxnOp> {
-        acts.iter().map(|act| self.act(act)).collect_cold()
+        acts.iter().map(|act| self.act(act)).collect()
     }
 
     fn act(&self, act: &Act) -> TxnOp {

@@ -15,7 +15,6 @@ use super::values::{
     none_below, none_newer, revision_is,
 };
 use crate::base::clock::{boot_now, wall_ms};
-use crate::base::cold::CollectCold;
 use crate::decide::crew::GateId;
 use crate::decide::owner::{Marker, Overlap, Revision, Validity};
 use crate::marks::ledger::Floors;
@@ -71,7 +70,7 @@ async fn gates(cluster: &Cluster) -> Result<Roster, ReadError> {
         .transact(&Txn::new().and_then([GATE, ALIVE].map(get)))
         .await?;
     let mut roster = Roster::default();
-    let all: Vec<_> = ranges_read(&answer).flatten().collect_cold();
+    let all: Vec<_> = ranges_read(&answer).flatten().collect();
     roster.list(&cluster.keys, &all, answer.origin()?.revision)?;
     Ok(roster)
 }
@@ -283,7 +282,7 @@ fn who_runs(roster: &Roster) -> Option<String> {
         .running()
         .iter()
         .map(|id| &*roster.gates[id].value.who)
-        .collect_cold();
+        .collect();
     (!names.is_empty()).then(|| names.join(", "))
 }
 

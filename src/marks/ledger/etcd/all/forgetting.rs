@@ -17,7 +17,6 @@ use super::idle::Idleness;
 use super::membership::Membership;
 use super::values::{USE, mark_of, nested, none_below, revision_is};
 use crate::base::Token;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::base::pause::Pause;
 use crate::decide::crew::Level;
 use crate::decide::owner::Revision;
@@ -52,7 +51,7 @@ pub(super) async fn run(member: &Membership) -> WriterExit {
                 deleting: &deleting,
                 idleness: RefCell::new(Idleness::new(after)),
             };
-            let sweepers: Vec<Sweeper<'_>> = rules.durations().into_iter().map(sweeper).collect_cold();
+            let sweepers: Vec<Sweeper<'_>> = rules.durations().into_iter().map(sweeper).collect();
             let duty = async {
                 while is_on_duty(member, &rules) {
                     sleep(TICK).await;
@@ -220,7 +219,7 @@ impl<'m> Sweeper<'m> {
             let lateness = 2 * began.elapsed().as_millis() / self.period().as_millis();
             let at_once = batches.by_ref().take(1 << lateness.min(4));
             let deleted = join_all(at_once.map(|batch| self.delete(batch, floors))).await;
-            deleted.into_iter().collect_cold::<Result<(), _>>()?;
+            deleted.into_iter().collect::<Result<(), _>>()?;
         }
         Ok(())
     }
@@ -231,7 +230,7 @@ impl<'m> Sweeper<'m> {
         let (cluster, keys) = (&self.member.cluster, &self.member.cluster.keys);
         let mut held = HeldFloors::read(cluster, 0).await?;
         let (before, width) = (held.floors.clone(), fitting(due, GROUP));
-        due.sort_cold_by_key(|mark| mark.token);
+        due.sort_by_key(|mark| mark.token);
         let mut untested = std::mem::take(due);
         while !untested.is_empty() {
             let highest = untested.split_off(untested.len().saturating_sub(width));
@@ -242,10 +241,7 @@ impl<'m> Sweeper<'m> {
                 due.extend(highest);
                 continue;
             }
-            let trial: Vec<TxnOp> = highest
-                .iter()
-                .map(|mark| TxnOp::txn(self.tests(mark)))
-                .collect_cold();
+            let trial: Vec<TxnOp> = highest.iter().map(|mark| TxnOp::txn(self.tests(mark))).collect();
             let answer = cluster.transact(&Txn::new().and_then(trial)).await?;
             for (mark, tested) in highest.into_iter().zip(nested(&answer)) {
                 if self.has_passed(&mark, &tested) {
@@ -267,7 +263,7 @@ impl<'m> Sweeper<'m> {
         let idle: Vec<&Due<'_>> = batch
             .iter()
             .filter(|mark| !self.idleness.borrow_mut().was_used(mark.id))
-            .collect_cold();
+            .collect();
         let deletion = |mark: &&Due<'_>| {
             TxnOp::txn(
                 self.tests(mark)
@@ -275,14 +271,14 @@ impl<'m> Sweeper<'m> {
             )
         };
         let group = |marks: &[&Due<'_>]| {
-            TxnOp::txn(Txn::new().and_then(marks.iter().map(deletion).collect_cold::<Vec<_>>()))
+            TxnOp::txn(Txn::new().and_then(marks.iter().map(deletion).collect::<Vec<_>>()))
         };
         let answer = self
-            .write(floors, idle.chunks(GROUP).map(group).collect_cold())
+            .write(floors, idle.chunks(GROUP).map(group).collect())
             .await?;
         let tested = idle.iter().zip(nested(&answer).flat_map(|group| nested(&group)));
         let gone = tested.filter(|(mark, tested)| self.has_passed(mark, tested));
-        let names: Vec<Arc<str>> = gone.map(|(mark, _)| Arc::clone(&mark.name)).collect_cold();
+        let names: Vec<Arc<str>> = gone.map(|(mark, _)| Arc::clone(&mark.name)).collect();
         self.member.keeper().inspect(|keeper| keeper.forgotten(&names));
         Ok(())
     }

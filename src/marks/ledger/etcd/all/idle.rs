@@ -6,7 +6,6 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use crate::base::cold::SortCold;
 use crate::decide::proof::NameId;
 
 pub(super) struct Idleness {
@@ -86,7 +85,7 @@ impl Period {
     fn sort(&mut self) {
         if self.sorted < self.left.len() {
             // This sort is quick if only the end is new.
-            self.left.sort_cold();
+            self.left.sort();
             self.left.dedup();
             self.sorted = self.left.len();
         }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use etcd_client::{Txn, TxnOp, TxnOpResponse};
 
 use super::values::{nested, read_want};
-use crate::base::cold::CollectCold;
 use crate::decide::crew::{GateId, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::NameId;
@@ -65,8 +64,8 @@ pub(super) fn operation(keys: &Keys, me: GateId, ids: &[NameId]) -> Option<TxnOp
     };
     let groups = ids
         .chunks(GROUP)
-        .map(|ids| group(ids.iter().flat_map(leave).collect_cold()));
-    (!ids.is_empty()).then(|| group(groups.collect_cold()))
+        .map(|ids| group(ids.iter().flat_map(leave).collect()));
+    (!ids.is_empty()).then(|| group(groups.collect()))
 }
 
 /// The wants in the answer to [`operation`]. One that can't be read is left to its own gate.
@@ -77,7 +76,7 @@ pub(super) fn wants(answer: Option<TxnOpResponse>) -> Vec<Option<(Want, Revision
     nested(&all)
         .flat_map(|group| keys_read(&group))
         .map(|kv| kv.and_then(|kv| Some((read_want(&kv).ok()?.0, Revision(kv.mod_revision())))))
-        .collect_cold()
+        .collect()
 }
 
 /// etcd limits the operations on the longest way into a transaction, so groups make room for more.

@@ -11,7 +11,6 @@ use etcd_client::{GetOptions, Txn, TxnOp, TxnOpResponse};
 
 use super::membership::{LostCase, LostId, Membership};
 use super::values::{LOST, LostValue, none_newer};
-use crate::base::cold::CollectCold;
 use crate::decide::proof::{
     Agreement, Case, Finding, LOST_RESOURCES_MAX, NameId, Session, Sighting, Stored, Wait,
 };
@@ -25,7 +24,7 @@ impl LostValue {
         LostValue {
             format: FORMAT_ALL,
             session,
-            resources: resources.iter().map(ToString::to_string).collect_cold(),
+            resources: resources.iter().map(ToString::to_string).collect(),
             sighting: None,
         }
     }

@@ -8,7 +8,6 @@ use super::acts::Subject;
 use super::link::Pending;
 use super::membership::Membership;
 use super::seats::why_waiting;
-use crate::base::cold::{CollectCold, SortCold};
 use crate::decide::owner::Revision;
 use crate::net::reply::ReplyTo;
 
@@ -17,12 +16,9 @@ pub(super) async fn tell(member: Rc<Membership>, prefix: String, limit: usize, r
     let mut names: Vec<String> = {
         let roster = member.roster.borrow();
         let names = roster.wants.values().map(|wanted| &wanted.resource);
-        names
-            .filter(|name| name.starts_with(&prefix))
-            .cloned()
-            .collect_cold()
+        names.filter(|name| name.starts_with(&prefix)).cloned().collect()
     };
-    names.sort_cold();
+    names.sort();
     names.truncate(limit);
     let mut all = Vec::new();
     for names in names.chunks(AT_ONCE) {
@@ -38,10 +34,7 @@ async fn read(member: &Membership, names: &[String]) -> Option<Vec<Pending>> {
     let subjects = names
         .iter()
         .map(|name| Subject::from_outside(&member.cluster.keys, name));
-    let reads: Vec<_> = subjects
-        .clone()
-        .map(|subject| subject.operation(&[]))
-        .collect_cold();
+    let reads: Vec<_> = subjects.clone().map(|subject| subject.operation(&[])).collect();
     let answer = member.cluster.transact(&Txn::new().and_then(reads)).await.ok()?;
     let pending = subjects
         .zip(answer.op_responses())
@@ -54,7 +47,7 @@ async fn read(member: &Membership, names: &[String]) -> Option<Vec<Pending>> {
                 why: Some(why_waiting(member, subject.name, &view)).filter(|why| !why.is_empty()),
             })
         });
-    Some(pending.collect_cold())
+    Some(pending.collect())
 }
 
 /// How many resources share a transaction.

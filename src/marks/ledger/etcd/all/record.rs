@@ -9,7 +9,6 @@ use super::link::Declared;
 use super::membership::Membership;
 use super::turn::{Missed, Turn};
 use super::values::{ABOUT, AboutValue, GATE, GateValue, none_newer};
-use crate::base::cold::CollectCold;
 use crate::decide::crew::GateId;
 use crate::decide::proof::Reach;
 use crate::marks::ledger::etcd::failure::Failure;
@@ -132,7 +131,7 @@ impl Record {
             .is_new
             .then(|| [(GATE, json(&self.gate)), (ABOUT, json(&self.about))]);
         let put = |(folder, value)| TxnOp::put(keys.of_gate(folder, me), value, None);
-        values.into_iter().flatten().map(put).collect_cold()
+        values.into_iter().flatten().map(put).collect()
     }
 
     /// Takes the outcome of a transaction with [`Record::writes`].

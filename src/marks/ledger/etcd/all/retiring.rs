@@ -20,7 +20,6 @@ use super::values::{
 };
 use super::{outside, settling};
 use crate::base::clock::boot_now;
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::decide::crew::{GateId, Want};
 use crate::decide::proof::{Leftovers, UncleanRun, Wait};
@@ -78,7 +77,7 @@ fn lasting(
     let gates = roster.gates.iter().filter(|(id, gate)| test(**id, gate));
     let due = gates.filter(|(id, _)| since.entry(**id).or_insert_with(Instant::now).elapsed() >= wait);
     due.map(|(id, gate)| (*id, gate.value.clone(), gate.revision))
-        .collect_cold()
+        .collect()
 }
 
 async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>) -> Result<(), ReadError> {
@@ -165,7 +164,7 @@ async fn left_by(
     let sessions: Vec<_> = stored
         .iter()
         .filter_map(|kv| read_session(kv.value()).ok())
-        .collect_cold();
+        .collect();
     let about = member
         .cluster
         .get(member.cluster.keys.of_gate(ABOUT, id), None)
@@ -202,7 +201,7 @@ async fn clear_up(
         if gate.uses_all {
             own.extend(sessions_of(member, id, &gate, revision).await?);
         }
-        let mut deletions: Vec<TxnOp> = own.iter().map(|kv| TxnOp::delete(kv.key(), None)).collect_cold();
+        let mut deletions: Vec<TxnOp> = own.iter().map(|kv| TxnOp::delete(kv.key(), None)).collect();
         for (name, wanted) in &member.roster.borrow().wants {
             if matches!(wanted.want, Want::Reset(_, by) if by == id) {
                 let unchanged = Txn::new().when([revision_is(keys.want(*name), wanted.revision.0)]);
@@ -251,7 +250,7 @@ fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
             .map(|unclean_run| now < unclean_run.until())
     };
     let ended = roster.gates.iter().filter(|(id, _)| roster.has_ended(**id));
-    let present: Vec<_> = ended.map(|(id, gate)| (*id, is_timely(gate))).collect_cold();
+    let present: Vec<_> = ended.map(|(id, gate)| (*id, is_timely(gate))).collect();
     if std::mem::replace(waits, present) != *waits {
         member.reconsider();
     }
@@ -280,7 +279,7 @@ fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
             state,
         }
     };
-    *member.crew_state.members.lock() = roster.gates.iter().map(shown).collect_cold();
+    *member.crew_state.members.lock() = roster.gates.iter().map(shown).collect();
 }
 
 const TICK: Duration = Duration::from_millis(100);

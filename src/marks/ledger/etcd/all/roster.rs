@@ -7,7 +7,6 @@ use std::time::Instant;
 use etcd_client::KeyValue;
 
 use super::values::{self, ALIVE, GATE, GateValue, LostValue, State, WANT};
-use crate::base::cold::{CollectCold, SortCold};
 use crate::decide::crew::{GateId, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, UncleanRun};
@@ -51,8 +50,8 @@ impl Roster {
     /// Takes all keys that are watched, as they were at `revision`.
     pub(super) fn list(&mut self, keys: &Keys, all: &[KeyValue], revision: i64) -> Result<(), OpenError> {
         let listed = |folder| all.iter().filter_map(move |kv| keys.inside(folder, kv.key()));
-        let gates: BTreeSet<GateId> = listed(GATE).filter_map(GateId::parse).collect_ordered();
-        let wants: BTreeSet<NameId> = listed(WANT).filter_map(NameId::parse).collect_ordered();
+        let gates: BTreeSet<GateId> = listed(GATE).filter_map(GateId::parse).collect();
+        let wants: BTreeSet<NameId> = listed(WANT).filter_map(NameId::parse).collect();
         self.gates.retain(|id, _| gates.contains(id));
         self.news.extend(
             self.wants
@@ -75,7 +74,7 @@ impl Roster {
         if revision >= self.lost_at {
             let lost = all.iter().filter_map(|kv| Some((keys.read_lost(kv.key())?, kv)));
             let read = lost.map(|(id, kv)| Ok((id, (values::read(kv)?, kv.mod_revision()))));
-            (self.lost, self.lost_at) = (read.collect_cold::<Result<_, OpenError>>()?, revision);
+            (self.lost, self.lost_at) = (read.collect::<Result<_, OpenError>>()?, revision);
         }
         Ok(())
     }
@@ -148,8 +147,8 @@ impl Roster {
     pub(super) fn running(&self) -> Vec<GateId> {
         let runs =
             |(id, gate): &(&GateId, &Gate)| gate.value.state == State::Active && self.alive.contains(id);
-        let mut running: Vec<_> = self.gates.iter().filter(runs).collect_cold();
-        running.sort_cold_by_key(|(_, gate)| gate.value.since_ms);
-        running.into_iter().map(|(id, _)| *id).collect_cold()
+        let mut running: Vec<_> = self.gates.iter().filter(runs).collect();
+        running.sort_by_key(|(_, gate)| gate.value.since_ms);
+        running.into_iter().map(|(id, _)| *id).collect()
     }
 }

@@ -13,7 +13,6 @@ use super::membership::Membership;
 use super::pace::ENOUGH;
 use super::values::State;
 use crate::base::TokenFormat;
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::decide::crew::{Act, Around, GateId, Level, Own, Plan, Purpose, Seat, View, Want};
 use crate::decide::owner::Revision;
@@ -426,7 +425,7 @@ pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> Strin
         .copied()
         .chain(owners)
         .chain(resetter)
-        .collect_cold();
+        .collect();
     let describe = |id: &GateId| {
         let Some(gate) = roster.gates.get(id) else {
             return format!("gate {id}");
@@ -444,7 +443,7 @@ pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> Strin
         };
         format!("gate {id} ({}) {state}", gate.value.who)
     };
-    let mut parts: Vec<String> = gates.iter().take(SHOWN_MAX).map(describe).collect_cold();
+    let mut parts: Vec<String> = gates.iter().take(SHOWN_MAX).map(describe).collect();
     if gates.len() > SHOWN_MAX {
         parts.push(format!("{} more gates", gates.len() - SHOWN_MAX));
     }

@@ -9,7 +9,6 @@ use tokio::time::sleep;
 use super::lost::open_cases;
 use super::membership::{LostId, Membership};
 use super::values::{LostValue, revision_is};
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::decide::proof::{Case, Finding, Sighting, Update};
 use crate::marks::ledger::KeeperHandle;
@@ -23,7 +22,7 @@ pub(super) async fn run(member: &Membership) -> WriterExit {
     let mut pause = Pause::new(TICK, RETRY_PAUSE_MAX);
     loop {
         open_cases(member);
-        let ids: Vec<LostId> = member.lost_cases.borrow().keys().copied().collect_cold();
+        let ids: Vec<LostId> = member.lost_cases.borrow().keys().copied().collect();
         let mut outcome = Ok(());
         for id in ids {
             outcome = outcome.and(update(member, id).await);

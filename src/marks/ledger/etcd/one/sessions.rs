@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::base::cold::CollectCold;
 use crate::base::pause::Pause;
 use crate::decide::proof::{Leftovers, Reach, Session, SessionRecord};
 use crate::marks::ledger::etcd::cluster::Cluster;
@@ -115,7 +114,7 @@ pub(in crate::marks::ledger::etcd) async fn begin<'t>(
     };
     // Without a value that can't be read, the wait is still as long as without any record.
     let sessions = keys.iter().filter_map(|key| read_session(key.value()).ok());
-    let left = (!keys.is_empty()).then(|| sessions.collect_cold());
+    let left = (!keys.is_empty()).then(|| sessions.collect());
     let (sender, notes) = unbounded_channel();
     let sessions = OwnSessions {
         notes: sender,
@@ -235,15 +234,10 @@ impl SessionWriter<'_> {
         let room = if self.drops_left { 0 } else { self.operations_max };
         // Deletions get their share, so that a stream of new sessions can't hold them up.
         let deletions = self.ended.len().min(room / 2);
-        let puts: Vec<u64> = self
-            .unstored
-            .keys()
-            .copied()
-            .take(room - deletions)
-            .collect_cold();
+        let puts: Vec<u64> = self.unstored.keys().copied().take(room - deletions).collect();
         self.sent.extend(&puts);
         Step {
-            deletions: self.ended.iter().copied().take(room - puts.len()).collect_cold(),
+            deletions: self.ended.iter().copied().take(room - puts.len()).collect(),
             puts,
             drops_left: self.drops_left,
         }
@@ -256,7 +250,7 @@ impl SessionWriter<'_> {
         let own = format!("{all}{}/", self.tenure.id);
         let key = |number: &u64| format!("{own}{number}");
         let put = |number| TxnOp::put(key(number), self.unstored[number].clone(), None);
-        let mut operations: Vec<TxnOp> = step.puts.iter().map(put).collect_cold();
+        let mut operations: Vec<TxnOp> = step.puts.iter().map(put).collect();
         operations.extend(
             step.deletions
                 .iter()
