@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::Wanted;
 use crate::base::url::Redactor;
 use crate::locks::warnings;
-use crate::net::task::SpawnBoxed;
 
 enum Line {
     Text(String),
@@ -22,7 +21,7 @@ static HIDDEN: OnceLock<Vec<Redactor>> = OnceLock::new();
 static LINES: LazyLock<SyncSender<Line>> = LazyLock::new(|| {
     let (lines, to_write) = sync_channel(LINES_MAX);
     // If the system gives no thread, the messages are lost.
-    let _thread = thread::Builder::new().spawn_boxed(move || {
+    let _thread = thread::Builder::new().spawn(move || {
         for line in to_write {
             match line {
                 Line::Text(text) => drop(std::io::stderr().write_all(text.as_bytes())),

@@ -4,7 +4,7 @@
 use super::via::{NoReport, Question, printable};
 use super::{LOST, Plan, Stop};
 use crate::endpoint::{Endpoint, Protocol};
-use crate::net::erased::join_all;
+use futures_util::future::join_all;
 
 /// What the hosts of a URL say about the job's protection. The texts are for the user.
 enum Finding {

@@ -9,7 +9,7 @@ use super::say::say;
 use super::signals::Signals;
 use super::{BUSY, Options, RETRY, Stop};
 use crate::locks::{Doing, Lock, Number, Obstacle, Progress, Taken, Trouble};
-use crate::net::erased::join_all;
+use futures_util::future::join_all;
 
 /// Why `hold` has not got a lock.
 pub(super) enum NotTaken {

@@ -41,7 +41,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Instant;
 
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
@@ -224,7 +223,7 @@ impl Ports {
             );
             ports.nodes.add(&port);
             ports.ports.push(Arc::clone(&port));
-            ports.accepting.spawn(accept(listener, port).boxed());
+            ports.accepting.spawn(accept(listener, port));
         }
         Ok(ports)
     }
@@ -325,7 +324,7 @@ impl Port {
             }
             port.own_clients.lock().remove(&peer);
         };
-        connections.spawn(task.boxed());
+        connections.spawn(task);
         while connections.try_join_next().is_some() {}
     }
 

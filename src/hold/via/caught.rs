@@ -7,7 +7,6 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use futures_util::FutureExt;
 use socket2::{Domain, Socket};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -101,7 +100,7 @@ impl CaughtPorts {
             };
             then(connecting.await.is_ok());
         };
-        self.runtime.spawn(deciding.boxed());
+        self.runtime.spawn(deciding);
     }
 
     fn port(&mut self, caught: Caught) -> io::Result<Arc<Port>> {

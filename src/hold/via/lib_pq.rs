@@ -18,9 +18,9 @@ use rustls::{ServerConfig, ServerConnection};
 
 use super::opening::Link;
 use super::{Port, peer};
-use crate::net::task::spawn_blocking;
 use crate::net::{Session, Stream};
 use crate::wire::postgres::SSL_REQUEST;
+use tokio::task::spawn_blocking;
 
 /// Makes the handshake if the client asks for it and has lib/pq. Other clients come back unchanged.
 pub(super) async fn offer_tls(mut client: Link, port: &Port) -> io::Result<Link> {

@@ -6,7 +6,6 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use futures_util::FutureExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -134,7 +133,7 @@ impl Port {
             connect_error: Mutex::default(),
             own_clients: Mutex::default(),
         });
-        accepting.spawn(accept(listener, Arc::clone(&port)).boxed());
+        accepting.spawn(accept(listener, Arc::clone(&port)));
         Ok(port)
     }
 }

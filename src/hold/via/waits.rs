@@ -11,8 +11,8 @@ use super::Port;
 use super::refusals::printable;
 use super::request::{Request, Target};
 use crate::hold::{RETRY, SILENT_MAX};
-use crate::net::erased::join_all_send;
 use crate::report::Wait;
+use futures_util::future::join_all;
 
 /// A request that the gate may let wait.
 #[derive(Clone)]
@@ -74,7 +74,7 @@ fn explain(port: &Port, waiting: Waiting) -> BoxFuture<'_, ()> {
     async move {
         let what = printable(&waiting.what);
         let hosts = port.gate.for_each_host();
-        let answers = join_all_send(hosts.iter().map(|host| waiting.target.question().ask(host))).await;
+        let answers = join_all(hosts.iter().map(|host| waiting.target.question().ask(host))).await;
         if let Some(wait) = answers.iter().flatten().find_map(|report| report.wait) {
             port.refusals
                 .warn_once(&format!("waiting {}", cause(wait)), &format!(": {what}"));

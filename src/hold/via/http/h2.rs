@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::net::Ipv4Addr;
 
-use futures_util::FutureExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http1::handshake;
 use hyper::header::{COOKIE, HOST};
@@ -14,7 +13,6 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::net::TcpStream;
 
 use crate::hold::via::opening::Link;
-use crate::net::task;
 
 pub(super) async fn serve(client: Link, port: u16) {
     client.stream.forgive();
@@ -49,6 +47,6 @@ async fn forward(
     socket.set_nodelay(true)?;
     let (mut sender, connection) = handshake(TokioIo::new(socket)).await?;
     // The task ends with the answer's body, or when the port is closed.
-    task::spawn(connection.map(drop));
+    tokio::spawn(connection);
     Ok(sender.send_request(Request::from_parts(head, body)).await?)
 }
