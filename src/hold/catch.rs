@@ -32,7 +32,6 @@ use self::supervisor::{Findings, Supervisor};
 use self::table::Table;
 use super::system_calls::is_fatal;
 use super::via::CaughtPorts;
-use super::{LOST, Stop};
 use crate::base::addresses::Addresses;
 use crate::endpoint::{Endpoint, Protocol};
 use crate::net::reply::{ReplyTo, reply_channel};
@@ -134,17 +133,14 @@ impl Catcher {
         child
     }
 
-    /// A command that `--direct` has refused a connection has not succeeded. This may block for a resolver, so it
-    /// is called when no lease is left to renew.
-    pub(super) fn after_job(&self, outcome: Result<u8, Stop>) -> Result<u8, Stop> {
+    /// Why `--direct` has refused the first connection that it has refused.
+    pub(super) fn refused_connection(&self) -> Option<String> {
+        self.findings.unlisted.get().map(ToString::to_string)
+    }
+
+    /// This may block for a resolver, so it is called when no lease is left to renew.
+    pub(super) fn after_job(&self) {
         self.findings.old_addresses.finish();
-        match (outcome, self.findings.unlisted.get()) {
-            (Ok(0), Some(unlisted)) => Err(Stop::new(
-                LOST,
-                format!("the command has reported success, but {unlisted}"),
-            )),
-            (outcome, _) => outcome,
-        }
     }
 }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::choice::{self, Followed};
+use super::judging::judge;
 use super::presented::{Held, Presented};
-use super::running::{judge, open_ports, run_command};
+use super::running::{open_ports, run_command};
 use super::say::say;
 use super::signals::Signals;
 use super::term::Term;
@@ -37,7 +38,7 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
             if let (Ok(1..), Some(job)) = (&outcome, &mut job) {
                 job.end(grace).await;
             }
-            return judge(outcome, &ports, plan, &term).await;
+            return judge(outcome, &ports, plan).await;
         }
         why = read(&mut followed, &term, options) => why,
     };
@@ -48,7 +49,7 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
     if job.was_told_to_stop() {
         // It gives up its term on its way out. A second TERM would cut its clean-up short.
         if let Ok(code) = timeout(grace, job.ended()).await {
-            return judge(Ok(code), &ports, plan, &term).await;
+            return judge(Ok(code), &ports, plan).await;
         }
         say!("the command is killed, because it has not ended within --grace, and {why}");
         job.end(Duration::ZERO).await;

@@ -4,7 +4,8 @@
 //! [`hold`] takes the locks one after the other (`choice.rs`, `taking.rs`), and renews them from then on
 //! (`keeping.rs`). With all of them (`running.rs`), it opens the local ports (`via.rs`), makes the claims
 //! (`claim.rs`) and runs the command (`job.rs`). If a lock is lost, it closes the ports first, and then ends the
-//! command. With `--follow` it takes no lock, and reads the command's own election (`following.rs`, `term.rs`).
+//! command. If the command ends by itself, `verdict/` decides whether its exit code 0 stays.
+//! With `--follow` it takes no lock, and reads the command's own election (`following.rs`, `term.rs`).
 
 mod arguments;
 mod catch;
@@ -13,9 +14,11 @@ mod claim;
 mod flush;
 mod following;
 mod job;
+mod judging;
 mod keeping;
 mod kill_on_exit;
 mod presented;
+mod printable;
 mod processes;
 mod proxies;
 mod running;
@@ -27,6 +30,7 @@ mod taking;
 mod term;
 mod trial;
 mod upstream;
+mod verdict;
 mod via;
 
 use std::collections::HashSet;
@@ -162,11 +166,10 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
             .await
         }
     };
-    let code = match &plan.catcher {
-        Some(catcher) => catcher.after_job(code),
-        None => code,
-    };
-    strict::after_job(&plan, code?).await
+    if let Some(catcher) = &plan.catcher {
+        catcher.after_job();
+    }
+    code
 }
 
 /// Takes all locks, does the work, and releases them.
@@ -287,7 +290,7 @@ impl Plan<'_> {
         })
     }
 
-    /// The job's ways to gates, with their names in messages.
+    /// The job's ways to gates, with their names in messages. The judge has them in this order.
     fn gates(&self) -> impl Iterator<Item = (String, &Endpoint)> {
         let vias = self
             .vias

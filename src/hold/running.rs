@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::job::{Job, Rest};
+use super::judging::judge;
 use super::keeping::Renewals;
 use super::presented::{Held, Presented};
 use super::say::say;
@@ -40,7 +41,7 @@ pub(super) async fn run_under_locks(
                     renewals.keep_until(began.plus(at_least), signals).await;
                 }
             };
-            return tokio::join!(judge(outcome, &ports, plan, &term), keeping).0;
+            return tokio::join!(judge(outcome, &ports, plan), keeping).0;
         }
     };
     // The job ends before any of the leases does.
@@ -69,45 +70,6 @@ pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Sto
         plan.options.strict,
     )
     .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))
-}
-
-/// A command whose write was refused has not succeeded. Under `--strict`, neither has one that was unprotected, or
-/// whose success lacks evidence.
-pub(super) async fn judge(
-    outcome: Result<u8, Stop>,
-    ports: &Ports,
-    plan: &Plan<'_>,
-    term: &Term,
-) -> Result<u8, Stop> {
-    // A command that never led had no reason to write.
-    let doubts = match (&outcome, term.presented()) {
-        (Ok(code), Some(_)) => ports.doubts(*code == 0),
-        _ => Vec::new(),
-    };
-    for doubt in &doubts {
-        say!("warning: {doubt}");
-    }
-    if !matches!(outcome, Ok(0)) {
-        return outcome;
-    }
-    if let Some(refusal) = ports.refusal() {
-        return Err(Stop::new(
-            LOST,
-            format!("the command has reported success, but {refusal}"),
-        ));
-    }
-    if plan.options.strict
-        && let Some(why) = ports.gap().or(doubts.into_iter().next())
-    {
-        return Err(strict::unprotected(&why));
-    }
-    match ports.lack_of_evidence().await {
-        Some(why) => Err(Stop::new(
-            LOST,
-            format!("the command has reported success, but --strict needs evidence: {why}"),
-        )),
-        None => Ok(0),
-    }
 }
 
 /// Makes the claims and runs the command. Returns the command's exit code when the whole job has ended and

@@ -1,8 +1,10 @@
 //! `--strict`: asks each gate before the job whether it can protect it. The answers to the job's own requests tell
-//! the rest (`via/protection.rs`, `via/evidence.rs`).
+//! the rest (`verdict/`).
 
-use super::via::{NoReport, Question, printable};
-use super::{LOST, Plan, Stop};
+use super::printable::printable;
+use super::verdict::{Gap, Review};
+use super::via::{NoReport, Question};
+use super::{Plan, Stop};
 use crate::endpoint::{Endpoint, Protocol};
 use futures_util::future::join_all;
 
@@ -30,24 +32,14 @@ pub(super) async fn before_job(plan: &Plan<'_>) -> Result<(), Stop> {
 }
 
 /// A session learns only at its start that it is fenced, and a reload may have changed that.
-pub(super) async fn after_job(plan: &Plan<'_>, code: u8) -> Result<u8, Stop> {
-    for (label, gate) in plan.gates() {
-        if plan.options.strict
-            && code == 0
-            && !matches!(gate.protocol, Protocol::Http | Protocol::Redis)
+pub(super) async fn after_job(review: &mut Review, plan: &Plan<'_>) {
+    for (way, (_, gate)) in plan.gates().enumerate() {
+        if !matches!(gate.protocol, Protocol::Http | Protocol::Redis)
             && let Finding::Unprotected(why) = ask(gate).await
         {
-            return Err(unprotected(&format!("at {label}, {why}")));
+            return review.note_gap(way, Gap::Reported(why));
         }
     }
-    Ok(code)
-}
-
-pub(super) fn unprotected(why: &str) -> Stop {
-    Stop::new(
-        LOST,
-        format!("the command has reported success, but --strict counts it as unprotected: {why}"),
-    )
 }
 
 async fn ask(gate: &Endpoint) -> Finding {

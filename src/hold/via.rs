@@ -1,14 +1,12 @@
 //! Local ports that forward to a gate and add the token, as the gate takes it for each protocol. Only
 //! processes of the job or of the same user can use them.
 //!
-//! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the answers
-//! for refusals, which `refusals.rs` collects. `evidence.rs` has what `--strict` needs beyond that, and `waits.rs`
-//! explains long waits.
+//! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the answers.
+//! They decide nothing about the exit code: they report what happens to the judge of `verdict/`, through `session.rs`
+//! and `reporting.rs`. `waits.rs` explains long waits.
 
 mod accepting;
 mod caught;
-mod evidence;
-mod failure;
 mod finishing;
 mod handshake;
 mod http;
@@ -20,26 +18,24 @@ mod one_way;
 mod opening;
 mod peer;
 mod postgres;
-mod protection;
 mod question;
 mod redis;
-mod refusals;
 mod relay;
-mod request;
+mod reporting;
+mod session;
 mod sql;
 mod tcp;
 mod tcp_greeting;
 mod tcp_node;
-mod tcp_turns;
+mod tcp_stream;
 mod waits;
+mod warnings;
 
 use std::collections::HashMap;
 use std::future::pending;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::Instant;
 
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -50,22 +46,20 @@ use tokio::time::timeout;
 
 use self::accepting::{accept, listen};
 pub(super) use self::caught::CaughtPorts;
-use self::evidence::{Evidence, Tally};
-use self::failure::Failure;
 use self::nodes::NodePorts;
 use self::opening::Link;
 use self::peer::{Denied, Guard};
-use self::protection::Protection;
 pub(crate) use self::question::{NoReport, OwnPort, Question};
-use self::refusals::Refusals;
-pub(super) use self::refusals::printable;
-use self::request::Request;
+use self::reporting::Reporter;
 pub(super) use self::tcp_greeting::claim as claim_over_tcp;
+use self::warnings::Warnings;
 use super::arguments::ArgumentError;
 use super::presented::VARIABLES;
 use super::say::say;
 use super::term::{FOLLOWER, Term};
+use super::verdict::{Failure, Judge, Outcome, PortEvent, PortId, Request, Review, WayKind};
 use super::{DEFAULT_HEADER, SILENT_MAX};
+use crate::base::Moment;
 use crate::endpoint::{Endpoint, GATES, Protocol};
 use crate::report::RefusalKind;
 use crate::wire::destination::Destination;
@@ -88,10 +82,12 @@ pub(super) struct Ports {
     connections: Arc<Mutex<JoinSet<()>>>,
     /// True when the command has ended.
     finishing: watch::Sender<bool>,
+    reporter: Arc<Reporter>,
+    term: Arc<Term>,
 }
 
 struct Port {
-    number: u16,
+    id: PortId,
     /// The variable of `--via`, or the label of `--catch`.
     variable: String,
     gate: Endpoint,
@@ -99,14 +95,12 @@ struct Port {
     /// The header field for the token, in HTTP.
     header: String,
     guard: Arc<Guard>,
-    is_used: AtomicBool,
+    is_strict: bool,
+    reporter: Arc<Reporter>,
     /// The ports of a cluster's nodes share them.
-    refusals: Arc<Refusals>,
-    protection: Arc<Protection>,
-    /// Only under `--strict`.
-    evidence: Option<Arc<Mutex<Evidence>>>,
+    warnings: Arc<Warnings>,
     /// When the gate was last asked about a wait.
-    asked_at: Mutex<Option<Instant>>,
+    asked_at: Mutex<Option<Moment>>,
     signed: http::Signed,
     nodes: Arc<NodePorts>,
     purpose: Purpose,
@@ -183,25 +177,21 @@ impl Ports {
             nodes: Arc::new(NodePorts::new(&connections, finishing.subscribe())),
             connections,
             finishing,
+            reporter: Arc::new(Reporter::new(Judge::new(is_strict))),
+            term: Arc::clone(term),
         };
         let guard = Arc::new(Guard::new(term.mark().to_owned()));
-        let gates = vias.iter().flat_map(|via| {
-            let gates = via.gate.for_each_port().into_iter();
-            gates.map(|gate| (&via.variable, gate))
-        });
-        let mut evidence: HashMap<String, Arc<Mutex<Evidence>>> = HashMap::new();
-        let mut new = |number: u16, variable: &str, label: &str, gate: Endpoint| {
+        let new = |id: PortId, variable: &str, label: &str, gate: Endpoint| {
             Arc::new(Port {
-                number,
+                id,
                 variable: variable.to_owned(),
                 gate,
                 term: Arc::clone(term),
                 header: header.to_owned(),
                 guard: Arc::clone(&guard),
-                is_used: AtomicBool::new(false),
-                refusals: Arc::new(Refusals::of(label, term)),
-                protection: Arc::default(),
-                evidence: is_strict.then(|| Arc::clone(evidence.entry(label.to_owned()).or_default())),
+                is_strict,
+                reporter: Arc::clone(&ports.reporter),
+                warnings: Arc::new(Warnings::of(label)),
                 asked_at: Mutex::default(),
                 signed: http::Signed::new(),
                 nodes: Arc::clone(&ports.nodes),
@@ -210,20 +200,30 @@ impl Ports {
                 own_clients: Mutex::default(),
             })
         };
-        for (label, gate) in catches {
-            ports.patterns.push(new(0, &label, &label, gate));
+        for via in vias {
+            let label = format!("${}", via.variable);
+            let gates = via.gate.for_each_port();
+            let way = ports
+                .reporter
+                .judge()
+                .add_way(label.clone(), WayKind::Via, gates.len());
+            for (gate, endpoint) in gates.into_iter().enumerate() {
+                let listener = listen()?;
+                let number = listener.local_addr()?.port();
+                let port = new(PortId { way, gate, number }, &via.variable, &label, endpoint);
+                ports.nodes.add(&port);
+                ports.ports.push(Arc::clone(&port));
+                ports.accepting.spawn(accept(listener, port));
+            }
         }
-        for (variable, gate) in gates {
-            let listener = listen()?;
-            let port = new(
-                listener.local_addr()?.port(),
-                variable,
-                &format!("${variable}"),
-                gate,
-            );
-            ports.nodes.add(&port);
-            ports.ports.push(Arc::clone(&port));
-            ports.accepting.spawn(accept(listener, port));
+        for (label, endpoint) in catches {
+            let way = ports.reporter.judge().add_way(label.clone(), WayKind::Catch, 1);
+            let id = PortId {
+                way,
+                gate: 0,
+                number: 0,
+            };
+            ports.patterns.push(new(id, &label, &label, endpoint));
         }
         Ok(ports)
     }
@@ -237,10 +237,10 @@ impl Ports {
     pub(super) fn variables(&self) -> Vec<(String, String)> {
         let mut variables = Vec::new();
         for ports in self.by_variable() {
-            let numbers: Vec<u16> = ports.iter().map(|port| port.number).collect();
+            let numbers: Vec<u16> = ports.iter().map(|port| port.id.number).collect();
             variables.push((ports[0].variable.clone(), ports[0].gate.local(&numbers)));
         }
-        let entry = |port: &Arc<Port>| format!("{}={} ", port.number, port.gate.origin());
+        let entry = |port: &Arc<Port>| format!("{}={} ", port.id.number, port.gate.origin());
         let mut gates: String = self.ports.iter().map(entry).collect();
         // This process may run inside another `hold` itself.
         gates += &std::env::var(GATES).unwrap_or_default();
@@ -248,24 +248,15 @@ impl Ports {
         variables
     }
 
-    /// Which write was refused for its token, why, and how many more. `None` if there was no such write.
-    pub(super) fn refusal(&self) -> Option<String> {
-        refusals::summary(
-            self.ports
-                .iter()
-                .chain(&self.patterns)
-                .map(|port| &*port.refusals),
-        )
+    /// What the judge has found. Call this once, when the ports are closed.
+    pub(super) fn review(&self) -> Review {
+        let has_led = self.term.presented().is_some();
+        self.reporter.judge().review(has_led, self.reporter.now())
     }
 
     /// The ports of each variable. A variable has several if its client chooses among several hosts.
     fn by_variable(&self) -> impl Iterator<Item = &[Arc<Port>]> {
         self.ports.chunk_by(|one, next| one.variable == next.variable)
-    }
-
-    /// The ports of each `--via` and `--catch`.
-    fn by_way(&self) -> impl Iterator<Item = &[Arc<Port>]> {
-        self.by_variable().chain(self.patterns.chunks(1))
     }
 
     /// Accepts no new connections, and waits until the gates have got everything that the command has sent.
@@ -320,7 +311,7 @@ impl Port {
         let task = async move {
             tokio::select! {
                 () = serving => {}
-                () = left_by_daemon(peer, port.number, port.nodes.finishing.clone()) => {}
+                () = left_by_daemon(peer, port.id.number, port.nodes.finishing.clone()) => {}
             }
             port.own_clients.lock().remove(&peer);
         };
@@ -332,14 +323,14 @@ impl Port {
     async fn serve(&self, client: TcpStream, peer: SocketAddr) {
         let mut client = Link::of_client(client);
         let is_own = self.own_clients.lock().contains_key(&peer);
-        if !is_own && let Err(denied) = self.guard.admit(peer, self.number) {
+        if !is_own && let Err(denied) = self.guard.admit(peer, self.id.number) {
             return self.deny(client, &denied).await;
         }
-        self.is_used.store(true, Ordering::Relaxed);
+        self.report(PortEvent::Used);
         let speaks_first = matches!(self.gate.protocol, Protocol::Http | Protocol::Postgres);
         if speaks_first && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
             let failure = Failure::new(RefusalKind::Temporary, NO_TLS);
-            Tally::new(self).failed(&Request::prelude("a connection"), &failure);
+            self.report_ended([Request::prelude("a connection")], &Outcome::Failed(failure));
             return self.warn_of_tls("a client begins with TLS");
         }
         match self.gate.protocol {
@@ -360,7 +351,7 @@ impl Port {
     }
 
     fn warn_of_tls(&self, seen: &str) {
-        self.refusals.warn_once(seen, &format!(": {NO_TLS}"));
+        self.warnings.once(seen, &format!(": {NO_TLS}"));
     }
 
     /// A client that writes and leaves at once can't be checked, and never learns that its write is lost.
@@ -372,7 +363,7 @@ impl Port {
         }
         say!(
             "a connection to the local port {} was refused: {denied}",
-            self.number
+            self.id.number
         );
         if !is_closed {
             return;
@@ -380,12 +371,12 @@ impl Port {
         let what = match self.gate.protocol {
             Protocol::Http => http::unread_write(&mut client).await,
             Protocol::Redis => redis::unread_write(&mut client).await,
-            Protocol::Tcp => Some(tcp_turns::session_name(self)),
+            Protocol::Tcp => Some(tcp_stream::session_name(self)),
             // These clients wait for the end of their login before they write.
             Protocol::Postgres | Protocol::Mysql => None,
         };
         if let Some(what) = what {
-            self.refusals.note_unchecked(&what);
+            self.report(PortEvent::Dropped { what });
         }
     }
 

@@ -10,6 +10,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::sleep;
 
 use super::Port;
+use crate::hold::verdict::PortEvent;
 
 pub(super) fn listen() -> io::Result<TcpListener> {
     let socket = TcpSocket::new_v4()?;
@@ -27,7 +28,7 @@ pub(super) async fn accept(listener: TcpListener, port: Arc<Port>) {
     tokio::select! {
         () = accept_all(&listener, &port) => {}
         // What is still queued is unknown, and may be a write.
-        () = too_late => port.refusals.note_unchecked("a connection"),
+        () = too_late => port.report(PortEvent::Dropped { what: "a connection".into() }),
     }
 }
 
@@ -80,14 +81,18 @@ mod tests {
         let term = Arc::new(Term::awaited("job".as_ref()));
         let ports = Ports::open(&[via], Vec::new(), &term, "Fencing-Token", false).unwrap();
         for _ in 0..2 {
-            let mut client = TcpStream::connect(("127.0.0.1", ports.ports[0].number)).unwrap();
+            let mut client = TcpStream::connect(("127.0.0.1", ports.ports[0].id.number)).unwrap();
             client.write_all(b"PUT /a HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
         }
         ports
     }
 
+    fn refusal(ports: &Ports) -> String {
+        ports.review().verdict().objection(false).unwrap().to_string()
+    }
+
     fn assert_both_were_noticed(ports: &Ports) {
-        let refusal = ports.refusal().unwrap();
+        let refusal = refusal(ports);
         assert!(
             refusal.contains("PUT /a") && refusal.contains("1 more"),
             "{refusal}"
@@ -148,7 +153,7 @@ mod tests {
         let mut ports = with_two_queued_writes();
         allow_no_more_files();
         timeout(Duration::from_secs(31), ports.finish()).await.unwrap();
-        let refusal = ports.refusal().unwrap();
+        let refusal = refusal(&ports);
         assert!(refusal.contains("was not forwarded"), "{refusal}");
     }
 }

@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use socket2::{Domain, Socket};
@@ -15,6 +14,7 @@ use tokio::runtime::Handle;
 use super::handshake::{Handshake, IGNORED_TTL};
 use super::{Caught, Port, Purpose, tcp_node};
 use crate::endpoint::Protocol;
+use crate::hold::verdict::PortEvent;
 
 /// Opens ports from another thread than that of the runtime.
 pub(in crate::hold) struct CaughtPorts {
@@ -37,7 +37,7 @@ impl CaughtPorts {
     pub(in crate::hold) fn is_own(&self, address: SocketAddr) -> bool {
         let number = address.port();
         let is_of_via = self.patterns.iter().any(|pattern| pattern.nodes.has(number));
-        let is_of_catch = self.open.values().any(|port| port.number == number);
+        let is_of_catch = self.open.values().any(|port| port.id.number == number);
         address.ip() == Ipv4Addr::LOCALHOST && (is_of_via || is_of_catch)
     }
 
@@ -56,7 +56,7 @@ impl CaughtPorts {
         }
         // The lock is held, because the port may accept the connection before `connect` returns.
         let mut own = port.own_clients.lock();
-        let connected = socket.connect(&SocketAddr::new(ip, port.number).into());
+        let connected = socket.connect(&SocketAddr::new(ip, port.id.number).into());
         let has_begun = connected
             .as_ref()
             .is_err_and(|error| error.raw_os_error() == Some(libc::EINPROGRESS));
@@ -120,7 +120,7 @@ impl CaughtPorts {
         }
         let _inside = self.runtime.enter();
         let port = pattern.open_copy(pattern.gate.clone(), Purpose::Caught(caught))?;
-        pattern.is_used.store(true, Ordering::Relaxed);
+        pattern.report(PortEvent::Used);
         self.open.insert(key, Arc::clone(&port));
         Ok(port)
     }

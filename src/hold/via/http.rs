@@ -19,14 +19,13 @@ use self::head::Head;
 use self::names::Names;
 pub(super) use self::signed::Signed;
 use super::Port;
-use super::evidence::Tally;
-use super::failure::Failure;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::{Link, connect};
-use super::relay::{Dialect, Session, relay};
-use super::request::Request;
+use super::relay::{Dialect, relay};
+use super::session::Session;
 use crate::hold::presented::Presented;
 use crate::hold::term::Silence;
+use crate::hold::verdict::{Failure, Outcome, Request};
 use crate::report::RefusalKind;
 use crate::wire::http1::{BodyReader, Framing, HeaderStorage, Piece, find_head_end, parse_request};
 
@@ -52,20 +51,20 @@ struct Note {
 
 pub(super) async fn serve(mut client: Link, port: &Port) {
     match client.peek(4).await {
-        Ok(b"PRI ") => return h2::serve(client, port.number).await,
+        Ok(b"PRI ") => return h2::serve(client, port.id.number).await,
         Ok(_) => {}
         Err(_has_left) => return,
     }
     match connect(port).await {
         Ok(gate) => {
             let names = Names::new(port, gate.stream.peer_address());
-            relay(&Http { names }, Session::new(port), client, gate).await;
+            relay(&Http { names }, &Session::open(port, None), client, gate).await;
         }
         Err(why) => {
-            if port.is_strict()
+            if port.is_strict
                 && let Some(failure) = why.failure(port)
             {
-                note_unsent(&mut client, port, &failure).await;
+                report_unsent(&mut client, port, failure).await;
             }
             let answer = |_, text: &str| own_answer("502 Bad Gateway", "text/plain; charset=utf-8", text);
             client.refuse(why, port, answer).await;
@@ -73,17 +72,17 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
     }
 }
 
-async fn note_unsent(client: &mut Link, port: &Port, failure: &Failure) {
+async fn report_unsent(client: &mut Link, port: &Port, failure: Failure) {
     let bytes = client.first_bytes().await.unwrap_or_default();
     let head = Head::read(&bytes[..find_head_end(bytes, 0).unwrap_or(bytes.len())]);
-    Tally::new(port).failed(&request(&head, Note::default()), failure);
+    port.report_ended([request(&head)], &Outcome::Failed(failure));
 }
 
-fn request(head: &Head, note: Note) -> Request<Note> {
+fn request(head: &Head) -> Request {
     let (what, is_write) = head.describe();
     let target = effect::target(head);
     let effect = effect::effect(head, &target, is_write);
-    Request::new(what, is_write, note).with(effect, Some(target))
+    Request::new(what, is_write).with(effect, Some(target))
 }
 
 /// The first request of a client that has left, if that is a write.
@@ -104,20 +103,20 @@ impl Dialect for Http {
             let parsed = parse_request(&bytes, &mut HeaderStorage::new())
                 .map(|head| (head.framing, head.wants_upgrade));
             let mut head = Head::read(&bytes);
-            let mut request = match term.settle().await {
+            let (request, mut note) = match term.settle().await {
                 Ok(presented) => {
                     has_token = presented.is_some();
                     self.prepare(&mut head, presented, session.port).await
                 }
-                Err(silence) => unsettled(&head, &silence),
+                Err(silence) => (request(&head), unsettled(&silence)),
             };
-            if request.note.own_answer.is_some() {
-                session.expect(Some(request));
+            if note.own_answer.is_some() {
+                session.expect(request, note);
                 return Ok(());
             }
             let (tell, upgraded) = oneshot::channel();
-            request.note.upgrade = matches!(parsed, Ok((_, true))).then_some(tell);
-            session.expect(Some(request));
+            note.upgrade = matches!(parsed, Ok((_, true))).then_some(tell);
+            session.expect(request, note);
             requests.send(&head.written()).await?;
             match parsed {
                 Ok((framing, _)) if pass_body(requests, framing).await? && upgraded.await != Ok(true) => {}
@@ -132,11 +131,9 @@ impl Dialect for Http {
 
     async fn answers(&self, answers: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
         let ended = answers::forward(answers, &self.names, session).await;
-        if let Some(Some(answer)) = session.look_at_first(|first| first.note.own_answer.clone()) {
+        if let Some(Some(answer)) = session.first_note(|note| note.own_answer.take()) {
             let failure = Failure::new(RefusalKind::Temporary, "hold could not send it");
-            if let Some(request) = session.take_first() {
-                session.tally().failed(&request, &failure);
-            }
+            session.finish(Outcome::Failed(failure));
             answers.send(&answer).await?;
         }
         ended
@@ -145,9 +142,9 @@ impl Dialect for Http {
 
 impl Http {
     /// Makes the head that the gate gets.
-    async fn prepare(&self, head: &mut Head, presented: Option<&Presented>, port: &Port) -> Request<Note> {
+    async fn prepare(&self, head: &mut Head, presented: Option<&Presented>, port: &Port) -> (Request, Note) {
         // Before the names are translated, as for a request that can't be sent.
-        let mut request = request(head, Note::default());
+        let mut request = request(head);
         let is_for_port = head.field("host").is_some_and(|host| self.names.is_local(host));
         let mut note = Note {
             is_head: head.method() == "HEAD",
@@ -166,22 +163,21 @@ impl Http {
             head.name_gate(&self.names);
             request.target = Some(effect::target(head));
         }
-        Request { note, ..request }
+        (request, note)
     }
 }
 
-/// A request that is not sent, because nobody knows whether it needs a number.
-fn unsettled(head: &Head, silence: &Silence) -> Request<Note> {
+/// For a request that is not sent, because nobody knows whether it needs a number.
+fn unsettled(silence: &Silence) -> Note {
     let text = format!("fencegate hold: {silence}");
-    let note = Note {
+    Note {
         own_answer: Some(own_answer(
             "503 Service Unavailable",
             "text/plain; charset=utf-8",
             &text,
         )),
         ..Note::default()
-    };
-    request(head, note)
+    }
 }
 
 /// Receives a whole head, and returns its length. `None` if the sender has ended its side, or if the head is

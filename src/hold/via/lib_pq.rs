@@ -32,7 +32,7 @@ pub(super) async fn offer_tls(mut client: Link, port: &Port) -> io::Result<Link>
         return Ok(client);
     }
     let peer = client.stream.peer_address();
-    let number = port.number;
+    let number = port.id.number;
     let is_wanted = spawn_blocking(move || has_lib_pq(&peer::program(peer?, number)?).ok()).await?;
     let Some(config) = (is_wanted == Some(true)).then(|| CONFIG.clone()).flatten() else {
         return Ok(client);

@@ -1,8 +1,8 @@
 //! MySQL and MariaDB: adds the token as a connection attribute to the login, and to each `COM_CHANGE_USER`, and
 //! finds the gate's errors among the answers. The local side has no TLS. The gate offers no compression.
 
+mod answers;
 mod commands;
-mod results;
 
 use std::io;
 use std::time::Duration;
@@ -10,20 +10,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-use self::commands::{Answers, Kind};
-use self::results::Ending;
-use super::evidence::Outcome;
-use super::failure::Failure;
+use self::answers::Answers;
+use self::commands::{Kind, Note};
 use super::login::changes;
 use super::one_way::{Broken, OneWay};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
-use super::relay::{Dialect, Session, relay};
-use super::request::{Effect, Request, Target};
+use super::relay::{Dialect, relay};
+use super::session::Session;
 use super::sql::Prepared;
 use super::{Port, waits};
 use crate::base::percent;
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
+use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request, Target};
 use crate::report::Refusal;
 use crate::wire::Malformed;
 use crate::wire::mysql::{
@@ -45,25 +44,18 @@ struct Handshake {
 
 pub(super) async fn serve(mut client: Link, port: &Port) {
     let mut handshake = Handshake::default();
-    let session = Session::new(port);
-    session.tally().note_client(client.stream.peer_address());
-    let mut login = Request::prelude(LOGIN);
-    // This counts as unanswered if the connection's task is ended during the login.
-    session.expect(Some(
-        Request::new(LOGIN.into(), false, Kind::Login).with(Effect::Prelude, None),
-    ));
-    let opened = handshake.open(&mut client, &session, &mut login).await;
-    session.take_first();
-    match opened {
-        Ok(gate) => _ = relay(&handshake, session, client, gate).await,
+    let session = Session::open(port, client.stream.peer_address());
+    session.expect(Request::prelude(LOGIN), Note::new(Kind::Login, &[]));
+    match handshake.open(&mut client, &session).await {
+        Ok(gate) => relay(&handshake, &session, client, gate).await,
         Err(why) => {
-            match why.failure(port) {
-                Some(failure) => session.tally().failed(&login, &failure),
-                // A client may lose its patience while the gate lets its login wait.
-                None if handshake.login.is_some() => session.tally().failed(&login, &Failure::timed_out()),
-                None => session.tally().given_up(&login),
+            // A client may lose its patience while the gate lets its login wait.
+            let timed_out = handshake.login.as_ref().map(|_| Failure::timed_out());
+            match why.failure(port).or(timed_out) {
+                Some(failure) => _ = session.finish(Outcome::Failed(failure)),
+                None => session.report(Event::ClientEnded),
             }
-            drop(session);
+            session.close(None);
             client
                 .refuse(why, port, |_, text| error(handshake.sequence, text))
                 .await;
@@ -72,22 +64,24 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
 }
 
 impl Dialect for Handshake {
-    type Note = Kind;
+    type Note = Note;
 
-    async fn requests(&self, commands: &mut OneWay, session: &Session<'_, Kind>) -> Result<(), Broken> {
+    async fn requests(&self, commands: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
         commands.settle(&session.port.term);
         session
             .until_outdated(self.has_token, self.pass_commands(commands, session))
             .await
     }
 
-    async fn answers(&self, packets: &mut OneWay, session: &Session<'_, Kind>) -> Result<(), Broken> {
-        let mut answers = Answers::default();
-        let ended = pass_answers(packets, &mut answers, &self.prepared, session).await;
-        if let Some(command) = answers.take_unfinished() {
-            session.tally().failed(command, &Failure::broken());
-        }
-        ended
+    async fn answers(&self, packets: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
+        let has_eof_packets = self.login.as_ref().is_none_or(LoginPacket::has_eof_packets);
+        pass_answers(
+            packets,
+            &mut Answers::new(has_eof_packets),
+            &self.prepared,
+            session,
+        )
+        .await
     }
 }
 
@@ -95,7 +89,7 @@ async fn pass_answers(
     packets: &mut OneWay,
     answers: &mut Answers,
     prepared: &Mutex<Prepared>,
-    session: &Session<'_, Kind>,
+    session: &Session<'_, Note>,
 ) -> Result<(), Broken> {
     let len_of = |bytes: &[u8]| Some(HEADER + header(bytes)?.0);
     while let Some(len) = packets
@@ -114,11 +108,11 @@ async fn pass_answers(
         }
         if let Some(why) = refusal(&packets.received[HEADER..len.min(packets.received.len())])
             // A silent port reports nothing, so it needn't wait to see who has refused.
-            && (session.port.refusals.is_silent() || is_of_gate(&why, packets, len).await)
+            && (session.port.warnings.is_silent() || is_of_gate(&why, packets, len).await)
         {
-            answers.note_refusal(&why, session);
+            answers::report_refusal(why, session);
         } else {
-            answers.finish(Ending::Error, session);
+            answers.follow(&packets.received, prepared, session);
         }
         packets.pass_next(len).await?;
     }
@@ -135,7 +129,7 @@ async fn is_of_gate(refusal: &Refusal, packets: &mut OneWay, len: usize) -> bool
 /// Notes what the gate has added to the OK of a login, and returns the server's own part.
 fn without_fencing<'p>(success: &'p [u8], port: &Port) -> &'p [u8] {
     let at = memchr::memmem::rfind(success, FENCING_PARAMETER);
-    port.note_fencing(
+    port.report_fencing(
         "a session",
         at.and_then(|at| Fencing::named(&success[at + FENCING_PARAMETER.len()..])),
     );
@@ -151,17 +145,10 @@ fn refusal(payload: &[u8]) -> Option<Refusal> {
 
 impl Handshake {
     /// Connects to the gate, and relays the login up to the gate's OK or error.
-    async fn open(
-        &mut self,
-        client: &mut Link,
-        session: &Session<'_, Kind>,
-        request: &mut Request<()>,
-    ) -> Result<Link, NotOpened> {
+    async fn open(&mut self, client: &mut Link, session: &Session<'_, Note>) -> Result<Link, NotOpened> {
         let port = session.port;
         let (mut gate, place) = connect(&port.gate.places).await?;
         if gate.peek(HEADER + 1).await?[HEADER] == ERR {
-            let (len, _) = header(gate.peek(HEADER).await?).expect("the header has come whole");
-            tally_login(&gate.peek(HEADER + len).await?[HEADER..], request, session);
             // No session begins, so none is older than the term. A reset would hide the error.
             self.has_token = true;
             return Ok(gate);
@@ -175,11 +162,15 @@ impl Handshake {
         })?;
         self.has_token = port.term.settle().await?.is_some();
         add_token(&mut login, port);
-        if is_of_dump(&login) {
-            request.effect = Effect::None;
-        }
-        request.target = Some(Target::named(&login.database));
-        session.tally().database.clone_from(&request.target);
+        let database = Target::named(&login.database);
+        session.report(Event::LogsIn {
+            database: database.clone(),
+            effect: if is_of_dump(&login) {
+                Effect::None
+            } else {
+                Effect::Prelude
+            },
+        });
         if self.has_tls {
             gate.send(&packet(1, &login.tls_request())).await?;
             gate = Link::new(place.start_tls(gate.stream).await?);
@@ -187,13 +178,12 @@ impl Handshake {
         self.send_gate(&mut gate, &login.to_payload(self.has_tls)).await?;
         let switch = switch_to_key(&login).filter(|_| place.tls_mode != Mode::Disable);
         self.login = Some(login);
-        let checking = self.relay_password_check((client, &mut gate), port, switch);
-        let last = waits::during(port, request, checking).await?;
-        tally_login(&last, request, session);
+        let checking = self.relay_password_check((client, &mut gate), session, switch);
+        waits::during(port, LOGIN, database, checking).await?;
         Ok(gate)
     }
 
-    async fn pass_commands(&self, commands: &mut OneWay, session: &Session<'_, Kind>) -> Result<(), Broken> {
+    async fn pass_commands(&self, commands: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
         let mut wraps = false;
         while commands.fill(HEADER).await? {
             let (mut len, sequence) = header(&commands.received).expect("the header has come whole");
@@ -203,7 +193,7 @@ impl Handshake {
             let start = HEADER + if len <= LOGIN_MAX { len } else { 1024 };
             if is_command && commands.fill(start).await? {
                 let command = &commands.received[HEADER..start];
-                commands::expect(command, len <= LOGIN_MAX, &mut self.prepared.lock(), session);
+                commands::report(command, len <= LOGIN_MAX, &mut self.prepared.lock(), session);
                 if let Some(payload) = self
                     .change_user(command, session.port)
                     .filter(|_| len <= LOGIN_MAX)
@@ -236,14 +226,15 @@ impl Handshake {
         Ok(LoginPacket::parse(&payload, greeting)?)
     }
 
-    /// Returns the gate's OK or error when the client has got it. The client gets `switch` in place of a request for
+    /// Returns when the client has got the gate's OK or error. The client gets `switch` in place of a request for
     /// its password.
     async fn relay_password_check(
         &mut self,
         (client, gate): (&mut Link, &mut Link),
-        port: &Port,
+        session: &Session<'_, Note>,
         mut switch: Option<Vec<u8>>,
-    ) -> Result<Vec<u8>, NotOpened> {
+    ) -> Result<(), NotOpened> {
+        let port = session.port;
         let mut has_early_command = false;
         let mut has_switched = false;
         loop {
@@ -260,11 +251,12 @@ impl Handshake {
                         payload = without_fencing(&payload, port).to_vec();
                     }
                     if let Some(why) = refusal(&payload) {
-                        port.refusals.note(Some(LOGIN), &why);
+                        answers::report_refusal(why, session);
                     }
                     self.send_client(client, &payload).await?;
                     if matches!(payload.first(), Some(&(OK | ERR))) {
-                        return Ok(payload);
+                        session.finish(Outcome::Done);
+                        return Ok(());
                     }
                 }
                 header = client.peek(HEADER), if !has_early_command => {
@@ -307,14 +299,6 @@ fn is_of_dump(login: &LoginPacket) -> bool {
         .attributes
         .iter()
         .any(|(name, value)| name == b"program_name" && matches!(&value[..], b"mysqldump" | b"mariadb-dump"))
-}
-
-/// `payload` has ended the login.
-fn tally_login(payload: &[u8], login: &Request<()>, session: &Session<'_, Kind>) {
-    match refusal(payload) {
-        Some(refusal) => session.tally().failed(login, &Failure::of(&refusal)),
-        None => session.tally().answered(login, Outcome::Done),
-    }
 }
 
 /// Connects to the first gate that greets. The last one may also send an error.

@@ -4,7 +4,6 @@
 use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -13,6 +12,7 @@ use tokio::task::JoinSet;
 use super::finishing::FinishLimit;
 use super::{Port, Purpose, accept, handshake, http, listen};
 use crate::endpoint::{Endpoint, UrlError};
+use crate::hold::verdict::PortId;
 
 /// The ports that were opened while the command runs.
 pub(super) struct NodePorts {
@@ -55,7 +55,7 @@ impl NodePorts {
         let (host, number) = port.gate.places[0].host_and_port();
         self.numbers
             .lock()
-            .insert((port.variable.clone(), host, number), port.number);
+            .insert((port.variable.clone(), host, number), port.id.number);
     }
 
     pub(super) fn has(&self, number: u16) -> bool {
@@ -98,12 +98,12 @@ impl Port {
         }
         let gate = self.gate.beside(&key.1, port)?;
         let opened = self.open_copy(gate, Purpose::FromReply);
-        let number = opened?.number;
+        let number = opened?.id.number;
         numbers.insert(key, number);
         Ok(number)
     }
 
-    /// Opens a port that shares its refusals with this one.
+    /// Opens a port that belongs to the same way and gate as this one.
     pub(super) fn open_copy(&self, gate: Endpoint, purpose: Purpose) -> io::Result<Arc<Port>> {
         let nodes = &self.nodes;
         let mut accepting = nodes.accepting.lock();
@@ -116,16 +116,15 @@ impl Port {
         }
         let number = listener.local_addr()?.port();
         let port = Arc::new(Port {
-            number,
+            id: PortId { number, ..self.id },
             variable: self.variable.clone(),
             gate,
             term: Arc::clone(&self.term),
             header: self.header.clone(),
             guard: Arc::clone(&self.guard),
-            is_used: AtomicBool::new(false),
-            refusals: Arc::clone(&self.refusals),
-            protection: Arc::clone(&self.protection),
-            evidence: self.evidence.clone(),
+            is_strict: self.is_strict,
+            reporter: Arc::clone(&self.reporter),
+            warnings: Arc::clone(&self.warnings),
             asked_at: Mutex::default(),
             signed: http::Signed::new(),
             nodes: Arc::clone(nodes),

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::failure::Failure;
 use super::{Port, Purpose};
 use crate::base::{Buf, Reason};
 use crate::hold::say::say;
 use crate::hold::term::Silence;
+use crate::hold::verdict::{Failure, PortEvent};
 use crate::net::{Alarm, Duplex, Stream, linger};
 use crate::report::RefusalKind;
 use crate::wire::Malformed;
@@ -114,9 +114,9 @@ impl Link {
         };
         // The clients of a cluster also try nodes that are down.
         if reason == Reason::UpstreamUnreachable && port.purpose != Purpose::FromReply {
-            port.protection.set_reached(false);
+            port.report(PortEvent::Unreachable);
         }
-        if !port.refusals.is_silent() {
+        if !port.warnings.is_silent() {
             say!("{message}");
         }
         let answer = answer(reason, &format!("fencegate hold: {message}"));

@@ -1,36 +1,38 @@
 //! PostgreSQL: puts the token into the options of the startup packet, and finds the gate's errors among the
 //! answers. A session that is older than the command's term gets the token by a `SET`.
 
+mod batches;
+
 use std::io;
-use std::sync::atomic::AtomicU8;
+use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::evidence::Outcome;
-use super::failure::Failure;
+use self::batches::Batches;
 use super::one_way::{Broken, OneWay};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
-use super::refusals::statement;
-use super::relay::{Dialect, Session, relay};
-use super::request::{Effect, Fingerprint, Request, Target};
-use super::sql::{self, Prepared};
+use super::relay::{Dialect, relay};
+use super::session::Session;
 use super::{Port, lib_pq, login};
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
 use crate::hold::presented::Presented;
+use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request, Target};
 use crate::report::{Refusal, RefusalKind};
 use crate::wire::postgres::{
     FirstPacket, HEADER, SSL_REQUEST, Startup, fatal, first_packet_len, header, message,
 };
 use crate::wire::report::{FENCING_PARAMETER, Fencing, QUESTION_OPTION};
 
-/// A request is a query, or the messages up to a Sync. A ReadyForQuery ends its answer.
+/// A ReadyForQuery ends the answer to a request.
+#[derive(Default)]
 struct Postgres {
     has_token: bool,
-    /// The status in the last ReadyForQuery.
-    status: AtomicU8,
+    database: Option<Target>,
+    /// What the last ReadyForQuery has said.
+    is_in_transaction: AtomicBool,
 }
 
 /// A query of `hold` itself has this, and learns by it whether it has succeeded.
@@ -40,22 +42,16 @@ pub(super) async fn serve(client: Link, port: &Port) {
     let Ok(mut client) = lib_pq::offer_tls(client, port).await else {
         return;
     };
-    let session = Session::new(port);
-    session.tally().note_client(client.stream.peer_address());
-    session.expect(Some(Request::new("the login".into(), false, None)));
+    let session = Session::open(port, client.stream.peer_address());
+    session.expect(Request::new("the login".into(), false), None);
     match open(&mut client, &session).await {
-        Ok((gate, has_token)) => {
-            let status = AtomicU8::new(b'I');
-            relay(&Postgres { has_token, status }, session, client, gate).await;
-        }
+        Ok((gate, dialect)) => relay(&dialect, &session, client, gate).await,
         Err(why) => {
-            if matches!(why, NotOpened::ClientLeft) {
-                session.note_leaving();
+            match why.failure(port) {
+                Some(failure) => _ = session.finish(Outcome::Failed(failure)),
+                None => session.report(Event::ClientEnded),
             }
-            if let (Some(login), Some(failure)) = (session.take_first(), why.failure(port)) {
-                session.tally().failed(&login, &failure);
-            }
-            drop(session);
+            session.close(None);
             client.refuse(why, port, fatal).await;
         }
     }
@@ -65,26 +61,9 @@ impl Dialect for Postgres {
     type Note = Own;
 
     async fn requests(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
-        let mut is_in_request = false;
-        let mut prepared = Prepared::default();
+        let mut batches = Batches::default();
         let mut note = |start: &[u8]| {
-            let what = statement_in(start);
-            match what {
-                Some(what) if !is_in_request => session.expect(Some(Request::new(what, true, None))),
-                // Drivers send the start of a transaction together with its first statement.
-                Some(what) => session.change_last(|last| {
-                    if last.what == "BEGIN" && start[0] == b'P' {
-                        last.what = what;
-                    }
-                }),
-                None => {}
-            }
-            if session.port.is_strict() {
-                let effect = effect_of(start, &mut prepared);
-                session.change_last(|last| last.effect = last.effect.and(effect));
-                session.tally().has_left |= start[0] == b'X';
-            }
-            is_in_request = matches!(start[0], b'P' | b'B') || is_in_request && !b"SQF".contains(&start[0]);
+            batches.report(start, session);
             false
         };
         if !self.has_token {
@@ -108,7 +87,7 @@ impl Dialect for Postgres {
         let mut is_logged_in = false;
         let mut fencing = None;
         let mut is_kept_back = |start: &[u8]| {
-            let is_own = || session.look_at_first(|first| first.note.is_some()) == Some(true);
+            let is_own = || session.first_note(|own| own.is_some()) == Some(true);
             let is_kept_back = !self.has_token && matches!(start[0], b'C' | b'Z') && is_own();
             match start {
                 [b'S', ..] if let Some([word @ .., 0]) = start[HEADER..].strip_prefix(FENCING_PARAMETER) => {
@@ -116,31 +95,21 @@ impl Dialect for Postgres {
                 }
                 [b'Z', .., status] => {
                     if !std::mem::replace(&mut is_logged_in, true) {
-                        session.port.note_fencing("a session", fencing);
+                        session.port.report_fencing("a session", fencing);
                     }
-                    self.status.store(*status, Relaxed);
+                    self.is_in_transaction.store(*status != b'I', Relaxed);
                     let has_failed = std::mem::take(&mut has_failed);
                     let is_undone = std::mem::take(&mut is_rollback) || has_failed;
-                    note_ready(*status, is_undone, session);
+                    report_ready(*status, is_undone, session);
                 }
                 [b'C', ..] => is_rollback = &start[HEADER..] == b"ROLLBACK\0",
-                // If the client leaves now, nobody has to wait for the rest of a long result.
-                [b'T' | b'H', ..] => session.change_first(|first| {
-                    first.is_write = false;
-                    if first.effect == Effect::Read {
-                        session.tally().answered(first, Outcome::Uncommitted);
-                    }
-                }),
+                [b'T' | b'H', ..] => session.report(Event::AnswerBegan),
                 [b'E', ..] => {
                     has_failed = true;
                     if let Some(why) = refusal(&start[HEADER..]) {
-                        self.note_refusal(&why, session);
-                    } else if !is_logged_in
-                        && let Some(login) = session.take_first()
-                        && is_unavailable(start)
-                    {
-                        let failure = Failure::new(RefusalKind::Unreachable, "the store starts or stops");
-                        session.tally().failed(&login, &failure);
+                        self.report_refusal(why, session);
+                    } else if !is_logged_in {
+                        session.finish(outcome_of_login(start));
                     }
                 }
                 _ => {}
@@ -155,18 +124,15 @@ impl Dialect for Postgres {
 }
 
 impl Postgres {
-    fn note_refusal(&self, refusal: &Refusal, session: &Session<'_, Own>) {
-        let request = session.take_first();
-        let what = match (&request, self.status.load(Relaxed)) {
-            (Some(request), _) => &request.what,
-            (None, b'I') => "the rest of an idle session",
-            (None, _) => "an open transaction",
-        };
-        session.port.refusals.note(Some(what), &refusal.cause_first());
-        match &request {
-            Some(request) => session.tally().failed(request, &Failure::of(refusal)),
-            None => session.tally().transaction_failed(&Failure::of(refusal)),
+    fn report_refusal(&self, refusal: Refusal, session: &Session<'_, Own>) {
+        if session.is_idle() {
+            let what = match self.is_in_transaction.load(Relaxed) {
+                true => "an open transaction",
+                false => "the rest of an idle session",
+            };
+            session.expect(Request::new(what.into(), true), None);
         }
+        session.finish(Outcome::Refused(session.port.refused(refusal, true)));
     }
 
     /// Gives the token to an open session. A transaction may have read before the older writes had settled.
@@ -176,7 +142,7 @@ impl Postgres {
         messages: &mut OneWay,
         session: &Session<'_, Own>,
     ) -> Result<(), Broken> {
-        if self.status.load(Relaxed) != b'I' || session.look_at_first(|_| ()).is_some() {
+        if self.is_in_transaction.load(Relaxed) || !session.is_idle() {
             return Err(session.outdated("it is in a transaction"));
         }
         // No name and no value has a quote of its kind.
@@ -184,9 +150,8 @@ impl Postgres {
         let name = session.port.token_name(TOKEN).replace('.', "\".\"");
         let query = format!("{}SET \"{name}\" = '{}'\0", lock.unwrap_or_default(), own.token());
         let (tell, succeeded) = oneshot::channel();
-        let database = session.tally().database.clone();
-        let set = Request::new("a statement".into(), true, Some(tell));
-        session.expect(Some(set.with(Effect::Prelude, database)));
+        let set = Request::new("a statement".into(), true);
+        session.expect(set.with(Effect::Prelude, self.database.clone()), Some(tell));
         messages.send(&message(b'Q', query.as_bytes())).await?;
         match succeeded.await {
             Ok(true) => Ok(()),
@@ -198,32 +163,32 @@ impl Postgres {
 }
 
 /// The oldest request has its whole answer. `is_undone` after an error or a rollback.
-fn note_ready(status: u8, is_undone: bool, session: &Session<'_, Own>) {
-    let Some(request) = session.answered() else { return };
+fn report_ready(status: u8, is_undone: bool, session: &Session<'_, Own>) {
+    if session.is_idle() {
+        return;
+    }
     let outcome = match status {
         _ if is_undone => Outcome::Declined,
         b'I' => Outcome::Done,
         _ => Outcome::Uncommitted,
     };
-    session.tally().answered(&request, outcome);
+    let own = session.finish(outcome).flatten();
     if is_undone && status == b'I' {
-        session.tally().rolled_back();
+        session.report(Event::RolledBack);
     }
-    if let Some(own) = request.note {
+    if let Some(own) = own {
         let _has_left = own.send(!is_undone);
     }
 }
 
-fn effect_of(start: &[u8], prepared: &mut Prepared) -> Effect {
-    let body = &start[HEADER..];
-    let mut texts = body.splitn(3, |byte| *byte == 0);
-    let first = texts.next().unwrap_or_default();
-    match (start[0], texts.next(), texts.next()) {
-        (b'Q', end, _) => sql::effect(first, end.is_some()),
-        (b'P', Some(text), types) => prepared.prepare(first, sql::effect(text, types.is_some())),
-        (b'B', Some(name), Some(values)) => prepared.run(name, values),
-        (b'F', ..) => Effect::Write(Fingerprint::of(body)),
-        _ => Effect::None,
+/// `error` is the store's own.
+fn outcome_of_login(error: &[u8]) -> Outcome {
+    match is_unavailable(error) {
+        true => Outcome::Failed(Failure::new(
+            RefusalKind::Unreachable,
+            "the store starts or stops",
+        )),
+        false => Outcome::NoSession,
     }
 }
 
@@ -237,18 +202,6 @@ fn len_of(bytes: &[u8]) -> Option<usize> {
     header(bytes).map_or(Some(usize::MAX), |header| Some(header?.1))
 }
 
-/// What the client's message runs.
-fn statement_in(start: &[u8]) -> Option<String> {
-    let body = &start[HEADER..];
-    match start[0] {
-        b'Q' => Some(statement(body)),
-        b'P' => body.splitn(2, |byte| *byte == 0).nth(1).map(statement),
-        b'B' => Some("a prepared statement".into()),
-        b'F' => Some("a function call".into()),
-        _ => None,
-    }
-}
-
 /// The reason and the detail, if the gate has sent this error. SQL can raise any code and text, but not as FATAL.
 fn refusal(fields: &[u8]) -> Option<Refusal> {
     let field = |kind: u8| {
@@ -260,8 +213,8 @@ fn refusal(fields: &[u8]) -> Option<Refusal> {
     Refusal::in_sql_error(&String::from_utf8_lossy(message))
 }
 
-/// Connects to the gate, and sends the client's startup packet or its cancel request. Also says whether a token went with it.
-async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<(Link, bool), NotOpened> {
+/// Connects to the gate, and sends the client's startup packet or its cancel request.
+async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<(Link, Postgres), NotOpened> {
     let port = session.port;
     let (last, others) = port.gate.places.split_last().expect("a URL has a host");
     loop {
@@ -283,11 +236,15 @@ async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<(Link, bo
                 }
                 return match connect(last, &packet).await {
                     Err(_) if !others.is_empty() => Err(NotOpened::ClientLeft),
-                    gate => Ok((gate?, false)),
+                    gate => Ok((gate?, Postgres::default())),
                 };
             }
             FirstPacket::Startup(mut startup) => {
-                describe_login(&startup, session);
+                let database = Target::named(startup.database());
+                session.report(Event::LogsIn {
+                    database: database.clone(),
+                    effect: effect_of_login(&startup),
+                });
                 let presented = port.term.settle().await?;
                 // Gates before version 0.3 refuse a login with other names that begin with `fencegate.`.
                 let changes = login::changes((port, presented), TOKEN, "fencing.", &startup.settings());
@@ -299,27 +256,27 @@ async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<(Link, bo
                 }
                 let mut gate = first_that_serves(others, last, &startup.to_bytes()).await?;
                 hide_channel_binding(client, &mut gate).await?;
-                return Ok((gate, presented.is_some()));
+                let dialect = Postgres {
+                    has_token: presented.is_some(),
+                    database: Some(database),
+                    ..Postgres::default()
+                };
+                return Ok((gate, dialect));
             }
         }
     }
 }
 
-fn describe_login(startup: &Startup, session: &Session<'_, Own>) {
+fn effect_of_login(startup: &Startup) -> Effect {
     let never_writes = startup.settings().iter().any(|(name, value)| {
         name == b"application_name" && matches!(&value[..], b"pg_isready" | b"pg_dump" | b"pg_dumpall")
             || name == QUESTION_OPTION.as_bytes()
     });
-    let database = Target::named(startup.database());
-    session.tally().database = Some(database.clone());
-    session.change_first(|login| {
-        login.target = Some(database);
-        login.effect = if never_writes {
-            Effect::None
-        } else {
-            Effect::Prelude
-        };
-    });
+    if never_writes {
+        Effect::None
+    } else {
+        Effect::Prelude
+    }
 }
 
 /// Tries the gates in their order. As libpq does, it leaves one that can't take a session now.

@@ -4,14 +4,13 @@
 use std::io;
 use std::sync::Arc;
 
-use super::protection::NO_GATE;
-use super::request::Target;
 use super::{Ports, tcp_greeting};
 use crate::clients::{ClientError, connect, http, in_time, mysql, postgres, redis, variable};
 use crate::endpoint::{Endpoint, Protocol};
 use crate::hold::DEFAULT_HEADER;
 use crate::hold::presented::Presented;
 use crate::hold::term::Term;
+use crate::hold::verdict::{NO_GATE, Target};
 use crate::net::{Stream, dial};
 use crate::report::{LoginKind, Refusal, Report};
 use crate::wire::report::{
@@ -55,9 +54,9 @@ impl OwnPort {
             gate: gate.clone(),
         };
         let ports = Ports::open(&[via], Vec::new(), term, header, false)?;
-        ports.ports[0].refusals.silence();
+        ports.ports[0].warnings.silence();
         Ok(OwnPort {
-            number: ports.ports[0].number,
+            number: ports.ports[0].id.number,
             ports,
         })
     }
@@ -87,21 +86,19 @@ impl OwnPort {
     }
 }
 
-impl Target {
-    pub(super) fn question(&self) -> Question<'_> {
-        Question {
-            host: self.host.as_deref(),
-            ..Question::about(&self.name)
-        }
-    }
-}
-
 impl<'q> Question<'q> {
     pub(crate) fn about(name: &'q str) -> Self {
         Question {
             name,
             deletes: false,
             host: None,
+        }
+    }
+
+    pub(in crate::hold) fn of(target: &'q Target) -> Self {
+        Question {
+            host: target.host.as_deref(),
+            ..Question::about(&target.name)
         }
     }
 

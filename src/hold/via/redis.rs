@@ -12,13 +12,12 @@ mod words;
 
 use self::commands::{Commands, Note, describe};
 use self::replies::Reader;
-use super::evidence::Tally;
-use super::failure::Failure;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::{Link, NotOpened, connect};
-use super::relay::{Dialect, Session, relay};
-use super::request::Request;
+use super::relay::{Dialect, relay};
+use super::session::Session;
 use super::{Port, Purpose, TLS_HANDSHAKE};
+use crate::hold::verdict::{Failure, Outcome, Request};
 use crate::wire::resp::{Read, Requests};
 
 struct Redis;
@@ -33,16 +32,15 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
     };
     match opened.await {
         Ok(gate) => {
-            let session = Session::new(port);
-            session.tally().note_client(client.stream.peer_address());
-            relay(&Redis, session, client, gate).await;
+            let session = Session::open(port, client.stream.peer_address());
+            relay(&Redis, &session, client, gate).await;
         }
         Err(why) => {
-            if port.is_strict()
+            if port.is_strict
                 && let Some(failure) = why.failure(port)
                 && let Some(bytes) = client.first_bytes().await
             {
-                note_unsent(bytes, port, &failure);
+                report_unsent(bytes, port, failure);
             }
             client
                 .refuse(why, port, |_, text| format!("-ERR {text}\r\n").into())
@@ -51,19 +49,18 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
     }
 }
 
-/// Notes the first commands of a connection that has not reached the gate.
-fn note_unsent(mut bytes: &[u8], port: &Port, failure: &Failure) {
-    let mut tally = Tally::new(port);
+/// Reports the first commands of a connection that has not reached the gate.
+fn report_unsent(mut bytes: &[u8], port: &Port, failure: Failure) {
     let mut requests = Requests::default();
     let mut commands = Commands::default();
-    tally.failed(&Request::prelude("a connection"), failure);
+    let mut unsent = vec![Request::prelude("a connection")];
     while let Ok(Read::Command(len)) = requests.read(bytes) {
         let words: Vec<&[u8]> = requests.words(bytes).collect();
-        if let Some(request) = commands.forward(&words, true, &bytes[..len], &mut Vec::new()) {
-            tally.failed(&request, failure);
-        }
+        let forwarded = commands.forward(&words, true, &bytes[..len], &mut Vec::new());
+        unsent.extend(forwarded.map(|(request, _)| request));
         bytes = &bytes[len..];
     }
+    port.report_ended(unsent, &Outcome::Failed(failure));
 }
 
 /// The first write among the commands of a client that has left.
@@ -181,6 +178,8 @@ fn take(
         }
         commands.present(presented, out);
     }
-    session.expect(commands.forward(&words, !requests.is_passing(), &received[..len], out));
+    if let Some((request, note)) = commands.forward(&words, !requests.is_passing(), &received[..len], out) {
+        session.expect(request, note);
+    }
     Ok(Some(len))
 }

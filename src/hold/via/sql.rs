@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::iter::from_fn;
 
-use super::request::{Effect, Fingerprint};
+use crate::hold::verdict::{Effect, Fingerprint};
 
 /// The prepared statements of a session, by name or number.
 #[derive(Default)]
@@ -20,6 +20,25 @@ pub(super) fn effect(mut sql: &[u8], is_whole: bool) -> Effect {
     match effects.fold(Effect::None, Effect::and) {
         Effect::None | Effect::Prelude if !is_whole => write,
         effect => effect,
+    }
+}
+
+/// The kind of an SQL statement, as `INSERT`. The rest may be secret.
+pub(super) fn statement(sql: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&sql[..sql.len().min(1024)]);
+    let mut rest = &*text;
+    loop {
+        rest = rest.trim_start_matches(|sign: char| sign.is_whitespace() || sign == '(');
+        let end = match rest.get(..2) {
+            Some("/*") => "*/",
+            Some("--") => "\n",
+            _ => break,
+        };
+        rest = rest.split_once(end).map_or("", |(_, rest)| rest);
+    }
+    match rest.split(|sign: char| !sign.is_ascii_alphabetic()).next() {
+        Some(word) if (2..=12).contains(&word.len()) => word.to_ascii_uppercase(),
+        Some(_) | None => "a statement".into(),
     }
 }
 

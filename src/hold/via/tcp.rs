@@ -8,41 +8,36 @@ use tokio::time::{sleep, timeout};
 use super::Port;
 use super::one_way::{Broken, OneWay};
 use super::opening::{Link, NotOpened, connect};
-use super::relay::{Dialect, Session, relay};
-use super::request::{Effect, Request, Target};
+use super::relay::{Dialect, relay};
+use super::session::Session;
 use super::tcp_greeting::question;
-use super::tcp_turns::{DYING, Turns, session_name};
+use super::tcp_stream::{self, DYING, session_name};
 use crate::endpoint::Endpoint;
 use crate::hold::SILENT_MAX;
 use crate::hold::presented::Presented;
+use crate::hold::verdict::{Effect, Outcome, Request, Target};
 use crate::report::Report;
 
 struct Tcp<'p> {
     presented: Option<&'p Presented>,
-    turns: Turns<'p>,
 }
 
 /// Until it is known whether a gate fences the sessions, a second connection asks.
 pub(super) async fn serve(client: Link, port: &Port) {
-    let session = Session::new(port);
-    session.become_opaque();
-    let whole = Request::new(session_name(port), true, ());
-    session.expect(Some(whole.with(Effect::None, Some(Target::default()))));
+    let session = tcp_stream::open(port);
+    let whole = Request::new(session_name(port), true);
+    session.expect(whole.with(Effect::None, Some(Target::default())), ());
     let opened = async { Ok::<_, NotOpened>((port.term.settle().await?, connect(port).await?)) };
     match opened.await {
         Ok((presented, gate)) => {
-            let tcp = Tcp {
-                presented,
-                turns: Turns::new(port),
-            };
-            let (end, ()) = tokio::join!(relay(&tcp, session, client, gate), ask(port));
-            tcp.turns.judge(end).await;
+            let tcp = Tcp { presented };
+            tokio::join!(relay(&tcp, &session, client, gate), ask(port));
+            tcp_stream::probe(&session).await;
         }
         Err(why) => {
+            session.close(None);
             if let Some(failure) = why.failure(port) {
-                session
-                    .tally()
-                    .failed(&Request::prelude(&session_name(port)), &failure);
+                port.report_ended([Request::prelude(&session_name(port))], &Outcome::Failed(failure));
             }
             client.refuse(why, port, |_, _| Vec::new()).await;
         }
@@ -50,11 +45,11 @@ pub(super) async fn serve(client: Link, port: &Port) {
 }
 
 async fn ask(port: &Port) {
-    if port.protection.is_unknown()
+    if port.is_gate_unknown()
         && let Ok(Ok(answer)) = timeout(SILENT_MAX, answer_of(&port.gate)).await
     {
-        port.note_fencing(
-            &session_name(port),
+        port.report_fencing(
+            session_name(port),
             Report::read(&answer).map(|report| report.fencing),
         );
     }
@@ -86,11 +81,14 @@ impl Dialect for Tcp<'_> {
         bytes.received = (line + "\n").into_bytes();
         bytes.settle(&session.port.term);
         session
-            .until_outdated(self.presented.is_some(), self.turns.pass_requests(bytes))
+            .until_outdated(
+                self.presented.is_some(),
+                tcp_stream::pass_requests(bytes, session),
+            )
             .await
     }
 
     async fn answers(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
-        self.turns.pass_answers(bytes, session).await
+        tcp_stream::pass_answers(bytes, session).await
     }
 }

@@ -49,7 +49,7 @@ async fn ask(port: &Port, presented: Option<&Presented>, to: Destination) -> io:
         return greeted;
     }
     let why = "; it waits for older sessions, or the URL names no gate. With --claim URL, hold waits before the command starts";
-    port.refusals.warn_once("the gate has not answered yet", why);
+    port.warnings.once("the gate has not answered yet", why);
     greeting.await
 }
 

@@ -10,27 +10,23 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::evidence::{Outcome, Tally};
-use super::failure::Failure;
 use super::handshake::Handshake;
 use super::one_way::{Broken, OneWay};
 use super::opening::Link;
-use super::refusals::Blame;
-use super::relay::{Dialect, Session, relay};
-use super::request::{Effect, Request, Target};
+use super::relay::{Dialect, relay};
+use super::session::Session;
 use super::tcp_greeting::{claim, open};
-use super::tcp_turns::Turns;
-use super::{Caught, Port, waits};
+use super::{Caught, Port, tcp_stream, waits};
 use crate::base::Reason;
 use crate::hold::presented::Presented;
+use crate::hold::verdict::{Effect, Failure, NodeEvent, Outcome, PortEvent, Request, Target};
 use crate::report::{Refusal, RefusalKind};
 use crate::wire::destination::Answer;
 use crate::wire::report::Fencing;
 
-struct Node<'p> {
+struct Node {
     has_token: bool,
     was_reset: AtomicBool,
-    turns: Turns<'p>,
 }
 
 /// The gate's side of a session that has begun, and the token that it has.
@@ -43,14 +39,13 @@ pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caug
     if matches!(early, Ok(None)) {
         return;
     }
-    let Ok(client) = handshake.complete(port.number).await.map(Link::of_client) else {
+    let Ok(client) = handshake.complete(port.id.number).await.map(Link::of_client) else {
         return;
     };
     let begun = match early {
         Ok(begun) => begun,
         Err(_late) => {
-            // The job may take what it writes now for sent.
-            port.refusals.note_waiting(&session_to(caught), Blame::Gate);
+            report(&port, caught, NodeEvent::Late);
             beginning.await
         }
     };
@@ -68,59 +63,62 @@ pub(super) async fn serve(client: Link, port: &Port, caught: Caught) {
 
 async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
     let what = session_to(caught);
-    let refusals = &port.refusals;
-    refusals.note_waiting(&what, Blame::Node);
+    report(port, caught, NodeEvent::Asked);
     let settled = port.term.settle().await;
     let presented = settled
-        .inspect_err(|silence| refusals.note_failed(&what, &silence.to_string(), Blame::Gate))
+        .inspect_err(|silence| report(port, caught, NodeEvent::Failed(silence.to_string())))
         .ok()?;
-    let start = Request::new(what.clone(), false, ()).with(Effect::Prelude, Some(Target::default()));
-    let opened = waits::during(port, &start, open(port, presented, caught)).await;
-    tally_start(&start, &opened, port);
-    match opened {
-        Ok((_, Answer::Refused(why))) => match Refusal::read(&why) {
-            refusal if !refusal.is_for_token() => refusals.note_failed(&what, &why, blame(&refusal)),
-            refusal if presented.is_some() => refusals.note(Some(&what), &refusal),
-            // Where the resource is fixed, the gate takes a single word for a malformed token.
-            _ => refusals.note(Some(&what), &Refusal::read(Reason::MissingToken.as_str())),
-        },
-        Err(error) => refusals.note_failed(&what, &port.gate.unreachable(error), Blame::Gate),
+    let opened = waits::during(port, &what, Target::default(), open(port, presented, caught)).await;
+    let start = Request::prelude(&what).with(Effect::Prelude, Some(Target::default()));
+    port.report_ended([start], &outcome_of_start(&opened, port));
+    let event = match opened {
+        Ok((_, Answer::Refused(why))) => NodeEvent::Refused(port.refused(refusal(&why, presented), true)),
+        Err(error) => NodeEvent::Failed(port.gate.unreachable(error)),
         Ok((gate, answer)) => {
-            if answer == Answer::Elsewhere {
-                let warning = "the gate leads this address to its upstream.url, which is another one";
-                refusals.warn_once(warning, "; both must be the same store");
-            }
-            refusals.note_opened();
-            port.note_fencing(
-                &what,
-                Some(if answer == Answer::Observed {
-                    Fencing::Observed
-                } else {
-                    Fencing::Ok
-                }),
-            );
+            report_opened(port, caught, &answer);
             return Some((gate, presented));
         }
-    }
+    };
+    report(port, caught, event);
     None
 }
 
 /// Whatever the reason of a failure is, the client may turn to another node.
-fn tally_start(start: &Request<()>, opened: &io::Result<(Link, Answer)>, port: &Port) {
+fn outcome_of_start(opened: &io::Result<(Link, Answer)>, port: &Port) -> Outcome {
     let why = match opened {
         Ok((_, Answer::Refused(why))) => why.clone(),
-        Ok(_) => return Tally::new(port).answered(start, Outcome::Done),
+        Ok(_) => return Outcome::Done,
         Err(error) => port.gate.unreachable(error),
     };
-    Tally::new(port).failed(start, &Failure::new(RefusalKind::Temporary, &why));
+    Outcome::Failed(Failure::new(RefusalKind::Temporary, &why))
 }
 
-fn blame(refusal: &Refusal) -> Blame {
-    match refusal.kind() {
-        RefusalKind::Unreachable | RefusalKind::InDoubt => Blame::Node,
-        RefusalKind::Final if refusal.reason == Some(Reason::NotAllowed) => Blame::Node,
-        RefusalKind::Token | RefusalKind::Temporary | RefusalKind::Final => Blame::Gate,
+fn refusal(why: &str, presented: Option<&Presented>) -> Refusal {
+    match Refusal::read(why) {
+        // Where the resource is fixed, the gate takes a single word for a malformed token.
+        refusal if refusal.is_for_token() && presented.is_none() => {
+            Refusal::read(Reason::MissingToken.as_str())
+        }
+        refusal => refusal,
     }
+}
+
+fn report_opened(port: &Port, caught: Caught, answer: &Answer) {
+    if *answer == Answer::Elsewhere {
+        let warning = "the gate leads this address to its upstream.url, which is another one";
+        port.warnings.once(warning, "; both must be the same store");
+    }
+    report(port, caught, NodeEvent::Opened);
+    let fencing = match answer {
+        Answer::Observed => Fencing::Observed,
+        _ => Fencing::Ok,
+    };
+    port.report_fencing(session_to(caught), Some(fencing));
+}
+
+fn report(port: &Port, caught: Caught, event: NodeEvent) {
+    let what = session_to(caught);
+    port.report(PortEvent::Node { what, event });
 }
 
 fn session_to(caught: Caught) -> String {
@@ -131,29 +129,26 @@ async fn forward(client: Link, (gate, presented): Begun<'_>, port: &Port, caught
     let node = Node {
         has_token: presented.is_some(),
         was_reset: AtomicBool::new(false),
-        turns: Turns::new(port),
     };
-    let session = Session::new(port);
-    session.become_opaque();
-    let end = relay(&node, session, client, gate).await;
-    node.turns.judge(end).await;
+    let session = tcp_stream::open(port);
+    relay(&node, &session, client, gate).await;
+    tcp_stream::probe(&session).await;
     // A reset has no reason. A claim shows whether the gate is there, and the token still good.
     let Some(presented) = presented.filter(|_| node.was_reset.into_inner()) else {
         return;
     };
-    let what = session_to(caught);
-    let refusals = &port.refusals;
-    match claim(&port.gate, presented).await {
+    let event = match claim(&port.gate, presented).await {
         Ok(Answer::Refused(why)) => match Refusal::read(&why) {
-            refusal if refusal.is_for_token() => refusals.note(Some(&what), &refusal),
-            _ => refusals.note_failed(&what, &why, Blame::Gate),
+            refusal if refusal.is_for_token() => NodeEvent::Refused(port.refused(refusal, true)),
+            _ => NodeEvent::Failed(why),
         },
-        Err(error) => refusals.note_failed(&what, &port.gate.unreachable(error), Blame::Gate),
-        Ok(_) => {}
-    }
+        Err(error) => NodeEvent::Failed(port.gate.unreachable(error)),
+        Ok(_) => return,
+    };
+    report(port, caught, event);
 }
 
-impl Dialect for Node<'_> {
+impl Dialect for Node {
     type Note = ();
 
     fn passes_reset(&self) -> bool {
@@ -164,12 +159,12 @@ impl Dialect for Node<'_> {
     async fn requests(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
         bytes.settle(&session.port.term);
         session
-            .until_outdated(self.has_token, self.turns.pass_requests(bytes))
+            .until_outdated(self.has_token, tcp_stream::pass_requests(bytes, session))
             .await
     }
 
     async fn answers(&self, bytes: &mut OneWay, session: &Session<'_, ()>) -> Result<(), Broken> {
-        self.turns.pass_answers(bytes, session).await
+        tcp_stream::pass_answers(bytes, session).await
     }
 }
 

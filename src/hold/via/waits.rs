@@ -1,15 +1,15 @@
 //! Tells the user what a request waits for. Only the gate can tell its own wait from a slow store, so `hold` asks it.
 
 use std::future::pending;
-use std::time::Instant;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
-use super::Port;
-use super::refusals::printable;
-use super::request::{Request, Target};
+use super::{Port, Question};
+use crate::base::Moment;
+use crate::hold::printable::printable;
+use crate::hold::verdict::{Sent, Target};
 use crate::hold::{RETRY, SILENT_MAX};
 use crate::report::Wait;
 use futures_util::future::join_all;
@@ -19,24 +19,34 @@ use futures_util::future::join_all;
 pub(super) struct Waiting {
     what: String,
     target: Target,
-    since: Instant,
+    since: Moment,
 }
 
 impl Waiting {
-    pub(super) fn of<N>(request: &Request<N>) -> Option<Waiting> {
+    pub(super) fn of(Sent { request, at }: &Sent) -> Option<Waiting> {
         Some(Waiting {
             target: request.target.clone()?,
             what: request.what.clone(),
-            since: request.sent_at,
+            since: *at,
         })
     }
 }
 
 /// Runs the start of a session, and explains its wait.
-pub(super) async fn during<T>(port: &Port, start: &Request<()>, starting: impl Future<Output = T>) -> T {
+pub(super) async fn during<T>(
+    port: &Port,
+    what: &str,
+    target: Target,
+    starting: impl Future<Output = T>,
+) -> T {
+    let waiting = Waiting {
+        what: what.to_owned(),
+        target,
+        since: port.reporter.now(),
+    };
     tokio::select! {
         started = starting => started,
-        () = watch(port, || Waiting::of(start)) => pending().await,
+        () = watch(port, || Some(waiting.clone())) => pending().await,
     }
 }
 
@@ -46,7 +56,7 @@ pub(super) async fn watch(port: &Port, oldest: impl Fn() -> Option<Waiting>) {
     loop {
         sleep(RETRY).await;
         if let Some(waiting) = oldest()
-            && waiting.since.elapsed() >= SILENT_MAX
+            && port.reporter.now().since(waiting.since) >= SILENT_MAX
             && explained != Some(waiting.since)
             && may_ask(port)
         {
@@ -58,14 +68,15 @@ pub(super) async fn watch(port: &Port, oldest: impl Fn() -> Option<Waiting>) {
 
 /// Many connections may wait at once, and a store in the gate's place should get no questions.
 fn may_ask(port: &Port) -> bool {
+    let now = port.reporter.now();
     let mut asked_at = port.asked_at.lock();
-    if port.refusals.is_silent()
-        || port.protection.has_gap()
-        || asked_at.is_some_and(|at| at.elapsed() < RETRY)
+    if port.warnings.is_silent()
+        || port.reporter.judge().contact(port.id).has_gap()
+        || asked_at.is_some_and(|at| now.since(at) < RETRY)
     {
         return false;
     }
-    *asked_at = Some(Instant::now());
+    *asked_at = Some(now);
     true
 }
 
@@ -74,12 +85,14 @@ fn explain(port: &Port, waiting: Waiting) -> BoxFuture<'_, ()> {
     async move {
         let what = printable(&waiting.what);
         let hosts = port.gate.for_each_host();
-        let answers = join_all(hosts.iter().map(|host| waiting.target.question().ask(host))).await;
+        let answers = join_all(hosts.iter().map(|host| Question::of(&waiting.target).ask(host))).await;
         if let Some(wait) = answers.iter().flatten().find_map(|report| report.wait) {
-            port.refusals
-                .warn_once(&format!("waiting {}", cause(wait)), &format!(": {what}"));
-        } else if waiting.since.elapsed() > 5 * SILENT_MAX && answers.iter().all(Result::is_err) {
-            port.refusals.warn_once(
+            port.warnings
+                .once(&format!("waiting {}", cause(wait)), &format!(": {what}"));
+        } else if port.reporter.now().since(waiting.since) > 5 * SILENT_MAX
+            && answers.iter().all(Result::is_err)
+        {
+            port.warnings.once(
                 "waiting for the gate, which answers no question either",
                 &format!(": {what}"),
             );

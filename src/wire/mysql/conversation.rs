@@ -35,6 +35,13 @@ pub struct MysqlConversation {
     prepared: Option<(u32, u16)>,
 }
 
+/// The form of the answer to a command.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Awaited {
+    first: Expected,
+    wants_cursor: bool,
+}
+
 /// The next message of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 enum Expected {
@@ -63,6 +70,29 @@ struct Progress {
     left: usize,
     /// The next packet belongs to the same message.
     continues: bool,
+}
+
+impl Awaited {
+    /// `command` is the start of a payload.
+    #[inline]
+    pub(crate) fn after(command: &[u8]) -> Awaited {
+        Awaited {
+            first: match command.first().copied() {
+                Some(COM_STMT_SEND_LONG_DATA | COM_STMT_CLOSE) => Expected::Command,
+                Some(COM_STMT_PREPARE) => Expected::Prepared,
+                Some(COM_FIELD_LIST | COM_STMT_FETCH) => Expected::Rows,
+                Some(COM_STATISTICS) => Expected::Packets(1),
+                Some(COM_BINLOG_DUMP | COM_BINLOG_DUMP_GTID) => Expected::Binlog,
+                _ => Expected::Result,
+            },
+            wants_cursor: matches!(command, [COM_STMT_EXECUTE, _, _, _, _, flags, ..] if flags & 1 != 0),
+        }
+    }
+
+    /// Whether the command gets no answer.
+    pub(crate) fn is_nothing(self) -> bool {
+        self.first == Expected::Command
+    }
 }
 
 impl Progress {
@@ -129,8 +159,24 @@ impl MysqlConversation {
     }
 
     /// The number of the statement that the last `COM_STMT_PREPARE` has made, and how many parameters it has.
-    pub(super) fn prepared(&self) -> Option<(u32, u16)> {
+    pub(crate) fn prepared(&self) -> Option<(u32, u16)> {
         self.prepared
+    }
+
+    /// In place of [`Conversation::send`], for a reader that lets commands pass early: the next packets answer this one.
+    pub(crate) fn await_answer(&mut self, awaited: Awaited) {
+        self.expected = self.note_command(awaited);
+    }
+
+    /// In place of [`Conversation::receive`], for that reader: takes a whole packet of the server by its start.
+    pub(crate) fn receive_packet(&mut self, start: &[u8]) -> Result<(), Malformed> {
+        // The server sends nothing until it has the whole file.
+        if self.expected == Expected::File {
+            self.expected = Expected::Result;
+        }
+        self.receive(start)?;
+        self.receiving.left = 0;
+        Ok(())
     }
 
     fn after_client(&mut self, start: &[u8]) -> Expected {
@@ -141,18 +187,15 @@ impl MysqlConversation {
                 Expected::File
             };
         }
-        self.wants_cursor = matches!(start, [COM_STMT_EXECUTE, _, _, _, _, flags, ..] if flags & 1 != 0);
-        match start.first().copied() {
-            Some(COM_STMT_SEND_LONG_DATA | COM_STMT_CLOSE) => Expected::Command,
-            Some(COM_STMT_PREPARE) => {
-                self.prepared = None;
-                Expected::Prepared
-            }
-            Some(COM_FIELD_LIST | COM_STMT_FETCH) => Expected::Rows,
-            Some(COM_STATISTICS) => Expected::Packets(1),
-            Some(COM_BINLOG_DUMP | COM_BINLOG_DUMP_GTID) => Expected::Binlog,
-            _ => Expected::Result,
+        self.note_command(Awaited::after(start))
+    }
+
+    fn note_command(&mut self, awaited: Awaited) -> Expected {
+        self.wants_cursor = awaited.wants_cursor;
+        if awaited.first == Expected::Prepared {
+            self.prepared = None;
         }
+        awaited.first
     }
 
     /// What follows the server's message that has `len` bytes in its first packet, and begins with `start`.
@@ -365,12 +408,12 @@ const CURSOR_EXISTS: u64 = 0x40;
 const NO_BACKSLASH_ESCAPES: u64 = 0x200;
 const ANSI_QUOTES: u64 = 0x8000;
 
-const COM_QUIT: u8 = 0x01;
+pub(crate) const COM_QUIT: u8 = 0x01;
 const COM_FIELD_LIST: u8 = 0x04;
 const COM_STATISTICS: u8 = 0x09;
 const COM_BINLOG_DUMP: u8 = 0x12;
-pub(super) const COM_STMT_PREPARE: u8 = 0x16;
-pub(super) const COM_STMT_EXECUTE: u8 = 0x17;
+pub(crate) const COM_STMT_PREPARE: u8 = 0x16;
+pub(crate) const COM_STMT_EXECUTE: u8 = 0x17;
 pub(super) const COM_STMT_SEND_LONG_DATA: u8 = 0x18;
 pub(super) const COM_STMT_CLOSE: u8 = 0x19;
 const COM_STMT_FETCH: u8 = 0x1C;

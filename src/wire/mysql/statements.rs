@@ -190,7 +190,7 @@ pub(super) fn take_value<'a>(rest: &mut Payload<'a>, kind: u8) -> Result<&'a [u8
     }
 }
 
-pub(super) const COM_RESET_CONNECTION: u8 = 0x1F;
+pub(crate) const COM_RESET_CONNECTION: u8 = 0x1F;
 const ATTRIBUTES_MAX: usize = 1024 * 1024;
 
 #[cfg(test)]

@@ -6,12 +6,11 @@ use super::names::Names;
 use super::{HEAD_BYTES_MAX, Note, pass_body, receive_head};
 use crate::base::Reason;
 use crate::hold::presented::Presented;
-use crate::hold::via::evidence::Outcome;
-use crate::hold::via::failure::Failure;
+use crate::hold::printable::printable;
+use crate::hold::verdict::{Event, Failure, Outcome};
+use crate::hold::via::Port;
 use crate::hold::via::one_way::{BUF_BYTES, Broken, OneWay};
-use crate::hold::via::refusals::printable;
-use crate::hold::via::relay::Session;
-use crate::hold::via::request::{Effect, Request};
+use crate::hold::via::session::Session;
 use crate::report::{Refusal, RefusalKind};
 use crate::wire::http1::{
     BodyReader, Framing, HeaderStorage, Piece, parse_response, write_chunk, write_last_chunk,
@@ -24,7 +23,7 @@ pub(super) async fn forward(
     session: &Session<'_, Note>,
 ) -> Result<(), Broken> {
     while let Some(len) = receive_head(answers).await? {
-        let is_head = session.look_at_first(|first| first.note.is_head) == Some(true);
+        let is_head = session.first_note(|note| note.is_head) == Some(true);
         let method = if is_head { "HEAD" } else { "GET" };
         let parsed = parse_response(&answers.received[..len], method, &mut HeaderStorage::new())
             .map(|head| (head.status, head.framing, head.is_interim()));
@@ -36,7 +35,7 @@ pub(super) async fn forward(
             continue;
         }
         let mut head = Head::read(answers.received.drain(..len).as_slice());
-        let is_proxied = judge(&head, status, session).is_some_and(|request| request.note.is_proxied);
+        let is_proxied = take_request(&head, status, session).is_some_and(|note| note.is_proxied);
         if !is_proxied {
             name_port(&mut head, names, session);
         }
@@ -54,42 +53,18 @@ pub(super) async fn forward(
     answers.pass_all().await
 }
 
-/// Takes the request of this answer, and notes a refusal. The gate removes its field from the store's answers.
-fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Request<Note>> {
+/// Reports the answer, and returns the note of its request.
+fn take_request(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Note> {
     let port = session.port;
-    let reason = head.field("fencegate-reason");
-    let mut request = match reason {
-        Some(_) => session.take_first(),
-        None => session.answered(),
-    };
-    if let Some(request) = &request {
-        tally(request, head, status, session);
+    report_fencing(head, status, session);
+    let outcome = outcome(head, status, port);
+    if matches!(outcome, Outcome::Done)
+        && status < 300
+        && session.first_note(|note| note.needs_path) == Some(true)
+    {
+        session.report(Event::PathExists);
     }
-    if let Some(reason) = reason {
-        let own = port.term.presented();
-        let why = refusal(reason, head, own);
-        // The gate knows the resource's lock, and has compared the token: so a newer holder has this very lock.
-        let is_lost = own.and_then(lock_names).is_some() && head.field("fencegate-lock").is_some();
-        let counted = request.as_ref().filter(|request| request.is_write || is_lost);
-        port.refusals.note(counted.map(|request| &*request.what), &why);
-    }
-    let fencing = head
-        .field(FENCING_FIELD)
-        .and_then(|word| Fencing::named(word.as_bytes()));
-    // A proxy before the gate may give these answers itself.
-    let may_be_of_proxy =
-        || matches!(status, 401 | 407 | 500..) || status >= 400 && !port.protection.is_unknown();
-    if let Some(failure) = head.field(LOGIN_FIELD) {
-        // Many clients log in only after a challenge.
-        if failure != NO_LOGIN {
-            let detail = printable(head.field("fencegate-detail").unwrap_or(failure));
-            port.refusals
-                .warn_once("the gate has refused a login", &format!(": {detail}"));
-        }
-    } else if reason.is_none() && (fencing.is_some() || !may_be_of_proxy()) {
-        port.note_fencing(&request.as_ref()?.what, fencing);
-    }
-    let note = &mut request.as_mut()?.note;
+    let mut note = session.finish(outcome)?;
     if let Some(kind) = note.signature {
         kind.explain(head, status, port);
     }
@@ -97,50 +72,61 @@ fn judge(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Reques
         let _client_has_left = tell.send(status == 101);
     }
     if status == 101 {
-        session.become_opaque();
+        session.report(Event::Upgraded);
     }
-    request
+    Some(note)
 }
 
-fn tally(request: &Request<Note>, head: &Head, status: u16, session: &Session<'_, Note>) {
-    if let Some(failure) = failure(head, status) {
-        return session.tally().failed(request, &failure);
+fn report_fencing(head: &Head, status: u16, session: &Session<'_, Note>) {
+    let port = session.port;
+    let fencing = head
+        .field(FENCING_FIELD)
+        .and_then(|word| Fencing::named(word.as_bytes()));
+    // A proxy before the gate may give these answers itself.
+    let may_be_of_proxy = || matches!(status, 401 | 407 | 500..) || status >= 400 && !port.is_gate_unknown();
+    if let Some(failure) = head.field(LOGIN_FIELD) {
+        // Many clients log in only after a challenge.
+        if failure != NO_LOGIN {
+            let detail = printable(head.field("fencegate-detail").unwrap_or(failure));
+            port.warnings
+                .once("the gate has refused a login", &format!(": {detail}"));
+        }
+    } else if head.field("fencegate-reason").is_none()
+        && (fencing.is_some() || !may_be_of_proxy())
+        && let Some(what) = session.first_name()
+    {
+        port.report_fencing(what, fencing);
     }
-    let outcome = match status {
+}
+
+/// The gate removes its own fields from the store's answers.
+fn outcome(head: &Head, status: u16, port: &Port) -> Outcome {
+    if let Some(reason) = head.field("fencegate-reason") {
+        let own = port.term.presented();
+        // The gate knows the resource's lock, and has compared the token: so a newer holder has this very lock.
+        let is_lost = own.and_then(lock_names).is_some() && head.field("fencegate-lock").is_some();
+        return Outcome::Refused(port.refused(refusal(reason, head, own), is_lost));
+    }
+    if head.field(LOGIN_FIELD).is_some() {
+        return Outcome::Intercepted(Failure::login());
+    }
+    match status {
+        _ if head.field(FENCING_FIELD).is_none() => Outcome::Intercepted(of_proxy(status)),
         ..300 | 303 => Outcome::Done,
         500.. => Outcome::Unavailable,
         _ => Outcome::Declined,
-    };
-    session.tally().answered(request, outcome);
-    if let Some(target) = &request.target
-        && status < 300
-        && request.effect != Effect::None
-        && request.note.needs_path
-    {
-        session
-            .port
-            .note_existing(target.name.split('?').next().unwrap_or_default());
     }
 }
 
-/// `None` if the answer is the store's.
-fn failure(head: &Head, status: u16) -> Option<Failure> {
-    if let Some(reason) = head.field("fencegate-reason") {
-        return Some(Failure::of(&Refusal::read(reason)));
-    }
-    if head.field(LOGIN_FIELD).is_some() {
-        return Some(Failure::login());
-    }
+fn of_proxy(status: u16) -> Failure {
     let kind = match status {
         429 | 503 => RefusalKind::Temporary,
         _ => RefusalKind::InDoubt,
     };
-    head.field(FENCING_FIELD).is_none().then(|| {
-        Failure::new(
-            kind,
-            &format!("a proxy before the gate has answered with {status}"),
-        )
-    })
+    Failure::new(
+        kind,
+        &format!("a proxy before the gate has answered with {status}"),
+    )
 }
 
 /// The refusal in an answer's fields. Most details are only in the body, so `hold` adds what it knows.

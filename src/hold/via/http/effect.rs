@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use super::head::Head;
-use crate::hold::via::request::{Effect, Fingerprint, Target};
+use crate::hold::verdict::{Effect, Fingerprint, Target};
 use crate::wire::report::QUESTION_FIELD;
 
 /// The path and the query, without the parameters that differ in a second try.

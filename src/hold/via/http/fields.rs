@@ -37,7 +37,7 @@ pub(super) fn present(head: &mut Head, own: &Presented, port: &Port) {
     for (field, value) in [(LIST_FIELD, list), (NAME_FIELD, name), (&port.header, token)] {
         let sent = head.field(field);
         if sent.is_some() && sent != value.as_deref() && covers(head, field) {
-            port.refusals.warn_once(
+            port.warnings.once(
                 &format!("the job has signed a field {field} that hold must replace"),
                 ", so the signature is wrong. Leave this field to hold",
             );

@@ -19,7 +19,7 @@ impl Names {
     pub(super) fn new(port: &Port, address: Option<SocketAddr>) -> Names {
         let place = &port.gate.places[0];
         Names {
-            local_port: port.number,
+            local_port: port.id.number,
             scheme: place.scheme.clone(),
             host: place.host.clone(),
             address,

@@ -80,7 +80,7 @@ impl Signed {
             return None;
         }
         let what = "a proxy before the gate routes by name, and a signed request has to keep the name of the local port";
-        port.refusals.warn_once(what, WAYS_OUT);
+        port.warnings.once(what, WAYS_OUT);
         let body = format!(
             "<Error><Code>InvalidRequest</Code><Message>fencegate hold: {what}{WAYS_OUT}</Message></Error>"
         );
@@ -102,9 +102,9 @@ impl Kind {
         {
             let what = "a signed request has failed. It has to keep the name of the local port, so no virtual host \
                         and no rule with `host` matches it";
-            port.refusals.warn_once(what, WAYS_OUT);
+            port.warnings.once(what, WAYS_OUT);
         } else if status == 403 && reason.is_none() && self == Kind::InQuery {
-            port.refusals.warn_once(
+            port.warnings.once(
                 "the store has refused a presigned URL",
                 ". If it was signed for the gate's own name, leave that name in it, and use the local port as an HTTP \
                  proxy (curl -x). Or sign it inside the job, for the address in the variable",
@@ -133,7 +133,7 @@ fn is_inherited(signature: &str) -> bool {
 
 /// Whether the gate answers only under its own name.
 async fn routes_by_name(path: &str, port: &Port) -> bool {
-    let local = format!("127.0.0.1:{}", port.number);
+    let local = format!("127.0.0.1:{}", port.id.number);
     let first = status_for(&local, path, port).await;
     if first == Some(FROM_GATE) {
         return false;

@@ -55,7 +55,7 @@ fn translate(listing: Listing, value: &[u8], port: &Port, out: &mut Vec<u8>) {
         }),
         Err(why) => {
             failure = format!(" for the listener {node}: {why}");
-            port.refusals.warn_once(NO_PORT, &failure);
+            port.warnings.once(NO_PORT, &failure);
             Route::Nowhere
         }
     });

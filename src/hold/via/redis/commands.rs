@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use super::effect::effect;
 use super::words::{key_of, upper};
 use crate::hold::presented::Presented;
-use crate::hold::via::request::{Request, Target};
+use crate::hold::verdict::{Request, Target};
 use crate::wire::resp::addresses::Listing;
 
 /// The state of a connection, as its commands show it.
@@ -26,7 +26,7 @@ pub(super) struct Commands {
 }
 
 /// What is known of a command's reply.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Note {
     pub(super) kind: Kind,
     /// The client wants no reply.
@@ -35,8 +35,9 @@ pub(super) struct Note {
     pub(super) has_token: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub(super) enum Kind {
+    #[default]
     Plain,
     /// Its code can return any error.
     Script,
@@ -92,7 +93,7 @@ impl Commands {
         is_whole: bool,
         mut bytes: &[u8],
         out: &mut Vec<u8>,
-    ) -> Option<Request<Note>> {
+    ) -> Option<(Request, Note)> {
         let name = upper(words, 0);
         let second = upper(words, 1);
         if (&*name, &*second, words.len(), is_whole) == ("CLIENT", "REPLY", 3, true) {
@@ -112,21 +113,21 @@ impl Commands {
             out.extend_from_slice(bytes);
             return None;
         }
-        let request = self.request(&name, words, bytes);
+        let (request, note) = self.request(&name, words, bytes);
         // The gate treats a wrong token more strictly if it knows that the client doesn't see the error.
         let has_token = name == "FENCE" || (&*name, &*second) == ("CLIENT", "SETNAME");
-        let is_silent = has_token && request.note.is_muted && !self.is_in_transaction;
+        let is_silent = has_token && note.is_muted && !self.is_in_transaction;
         if is_silent {
             out.extend_from_slice(SKIP.as_bytes());
         }
         out.extend_from_slice(bytes);
-        if request.note.kind == Kind::Reset && is_whole {
+        if note.kind == Kind::Reset && is_whole {
             out.extend_from_slice(self.fence.as_bytes());
         }
-        (!is_silent).then_some(request)
+        (!is_silent).then_some((request, note))
     }
 
-    fn request(&mut self, name: &str, words: &[&[u8]], bytes: &[u8]) -> Request<Note> {
+    fn request(&mut self, name: &str, words: &[&[u8]], bytes: &[u8]) -> (Request, Note) {
         let kind = Listing::of(words).map_or_else(|| kind(name, words.len()), Kind::Listing);
         let (mut what, mut is_write) = describe(words);
         let (effect, mut target) = effect(name, words, bytes, is_write);
@@ -148,16 +149,12 @@ impl Commands {
             self.queued_target.clone_from(&target);
         }
         let is_muted = (is_skipped || self.replies_off) && !matches!(kind, Kind::Subscription(..));
-        Request::new(
-            what,
-            is_write,
-            Note {
-                kind,
-                is_muted,
-                has_token: !self.fence.is_empty(),
-            },
-        )
-        .with(effect, target)
+        let note = Note {
+            kind,
+            is_muted,
+            has_token: !self.fence.is_empty(),
+        };
+        (Request::new(what, is_write).with(effect, target), note)
     }
 }
 

@@ -1,7 +1,7 @@
 //! What a command of Redis means for `--strict`.
 
 use super::words::{key_of, upper};
-use crate::hold::via::request::{Effect, Fingerprint, Target};
+use crate::hold::verdict::{Effect, Fingerprint, Target};
 
 /// The effect of a command and its first key. `may_write` is false for the commands that are known to change no key.
 pub(super) fn effect(name: &str, words: &[&[u8]], bytes: &[u8], may_write: bool) -> (Effect, Option<Target>) {

@@ -3,10 +3,8 @@
 
 use super::cluster::Addresses;
 use super::commands::{Kind, Note, SUBSCRIPTIONS};
-use crate::hold::via::evidence::Outcome;
-use crate::hold::via::failure::Failure;
-use crate::hold::via::relay::Session;
-use crate::hold::via::request::Request;
+use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request};
+use crate::hold::via::session::Session;
 use crate::report::Refusal;
 use crate::wire::report::{FENCING_PUSH, Fencing};
 use crate::wire::resp::addresses::Awaited;
@@ -52,10 +50,10 @@ impl Reader {
         while at < bytes.len() {
             let is_data = self.replies.is_between()
                 && bytes[at] != b'-'
-                && session.look_at_first(|first| first.note.kind) == Some(Kind::Sync);
+                && session.first_note(|note| note.kind) == Some(Kind::Sync);
             let (Ok((len, ends)), false) = (self.replies.read(&bytes[at..]), is_data) else {
-                if is_data && let Some(sync) = session.take_first() {
-                    session.tally().answered(&sync, Outcome::Done);
+                if is_data {
+                    session.finish(Outcome::Done);
                 }
                 self.is_lost = true;
                 out.append(&mut self.start);
@@ -64,7 +62,7 @@ impl Reader {
             self.start.extend_from_slice(&bytes[at..at + len]);
             at += len;
             if self.disposition.is_none() && (ends || self.start.len() > START_BYTES) {
-                self.disposition = Some(self.judge(session));
+                self.disposition = Some(self.classify(session));
             }
             if let Some(disposition) = self.disposition {
                 let awaited = match self.kind {
@@ -90,22 +88,22 @@ impl Reader {
     }
 
     /// Decides about a reply whose start has come.
-    fn judge(&mut self, session: &Session<'_, Note>) -> Disposition {
+    fn classify(&mut self, session: &Session<'_, Note>) -> Disposition {
         self.kind = None;
         if let Some(word) = self.start.strip_prefix(FENCING_PUSH.as_bytes()) {
             // It comes before the reply to the write that it is about.
-            let what = session.look_at_first(|first| first.what.clone());
+            let what = session.first_name();
             session
                 .port
-                .note_fencing(&what.unwrap_or_default(), Fencing::named(word.trim_ascii_end()));
+                .report_fencing(what.unwrap_or_default(), Fencing::named(word.trim_ascii_end()));
             self.is_known = true;
             return Disposition::Muted;
         }
         if !self.is_known
             && !self.start.starts_with(b"-FENCED ")
-            && session.look_at_first(|first| first.note.has_token) == Some(true)
+            && session.first_note(|note| note.has_token) == Some(true)
         {
-            session.port.note_fencing("", None);
+            session.port.report_fencing("", None);
             self.is_known = true;
         }
         let frame = self.replies.frame();
@@ -113,7 +111,7 @@ impl Reader {
             return disposition;
         }
         let is_fine = !frame.is_error();
-        let note = session.look_at_first(|first| first.note);
+        let note = session.first_note(|note| *note);
         self.kind = note.map(|note| note.kind);
         match self.kind {
             Some(Kind::Reset) if is_fine => (self.subscribed, self.is_monitor) = ([0, 0], false),
@@ -122,12 +120,8 @@ impl Reader {
             _ => {}
         }
         match self.refusal(self.kind) {
-            Some(why) => self.note_refusal(why, session),
-            None => {
-                if let Some(request) = session.answered() {
-                    self.tally(&request, is_fine, session);
-                }
-            }
+            Some(why) => self.report_refusal(why, session),
+            None => self.report_reply(is_fine, session),
         }
         match note {
             Some(Note { is_muted: true, .. }) => Disposition::Muted,
@@ -135,35 +129,39 @@ impl Reader {
         }
     }
 
-    /// Notes a reply that has no reason of the gate.
-    fn tally(&self, request: &Request<Note>, is_fine: bool, session: &Session<'_, Note>) {
-        let mut tally = session.tally();
+    /// Reports a reply that has no reason of the gate.
+    fn report_reply(&self, is_fine: bool, session: &Session<'_, Note>) {
+        let Some(kind) = self.kind else { return };
         let begins = |code: &str| self.start.starts_with(code.as_bytes());
-        match request.note.kind {
+        let (outcome, end_of_transaction) = match kind {
             // The gate answers for its `clients` exactly as a server does.
-            _ if begins("-NOAUTH ") || begins("-WRONGPASS ") => tally.failed(request, &Failure::login()),
-            Kind::Exec if !is_fine => tally.aborted(),
+            _ if begins("-NOAUTH ") || begins("-WRONGPASS ") => {
+                (Outcome::Intercepted(Failure::login()), None)
+            }
+            Kind::Exec if !is_fine => (Outcome::Unavailable, Some(Event::Aborted)),
             // A watched key has changed.
-            Kind::Exec if begins("*-1") || begins("_") => tally.rolled_back(),
-            Kind::Discard | Kind::Reset => tally.rolled_back(),
-            _ if !is_fine => tally.answered(request, Outcome::Unavailable),
-            _ if begins("+QUEUED\r") => tally.answered(request, Outcome::Uncommitted),
-            _ => tally.answered(request, Outcome::Done),
+            Kind::Exec if begins("*-1") || begins("_") => (Outcome::Unavailable, Some(Event::RolledBack)),
+            Kind::Discard | Kind::Reset => (Outcome::Unavailable, Some(Event::RolledBack)),
+            _ if !is_fine => (Outcome::Unavailable, None),
+            _ if begins("+QUEUED\r") => (Outcome::Uncommitted, None),
+            _ => (Outcome::Done, None),
+        };
+        session.finish(outcome);
+        if let Some(event) = end_of_transaction {
+            session.report(event);
         }
     }
 
     /// `Some` for a message, a confirmation or another push.
     fn unasked(&self, frame: &Frame, session: &Session<'_, Note>) -> Option<Disposition> {
         let word = frame.word().unwrap_or_default();
-        let awaited = session.look_at_first(|first| first.note.kind);
+        let awaited = session.first_note(|note| note.kind);
         let is_awaited = matches!(awaited, Some(Kind::Subscription(name, _)) if name.as_bytes() == word);
         match awaited {
             Some(Kind::Subscription(name, left @ 2..)) if is_awaited => {
-                session.change_first(|first| first.note.kind = Kind::Subscription(name, left - 1));
+                session.first_note(|note| note.kind = Kind::Subscription(name, left - 1));
             }
-            _ if is_awaited && let Some(request) = session.take_first() => {
-                session.tally().answered(&request, Outcome::Done)
-            }
+            _ if is_awaited => _ = session.finish(Outcome::Done),
             _ => {}
         }
         let is_subscribed = frame.kind() == b'*' && (is_awaited || self.subscribed != [0, 0]);
@@ -188,24 +186,17 @@ impl Reader {
         (!is_own).then_some(why)
     }
 
-    fn note_refusal(&mut self, why: Refusal, session: &Session<'_, Note>) {
-        let failure = Failure::of(&why);
-        let (what, is_write) = match session.take_first() {
-            Some(request) => {
-                session.tally().failed(&request, &failure);
-                (request.what, request.is_write)
-            }
-            None => {
-                session
-                    .tally()
-                    .failed(&Request::prelude("a connection"), &failure);
-                ("a command".into(), true)
-            }
-        };
-        session.port.refusals.note(is_write.then_some(&what), &why);
-        if why.is_for_token() {
-            self.aborted_by = (!is_write).then_some(why);
+    fn report_refusal(&mut self, why: Refusal, session: &Session<'_, Note>) {
+        // The gate refuses the whole connection.
+        if session.is_idle() {
+            let any = Request::new("a command".into(), true).with(Effect::Prelude, None);
+            session.expect(any, Note::default());
         }
+        if why.is_for_token() {
+            let is_read = session.judged(|own| own.oldest().is_some_and(|sent| !sent.request.is_write));
+            self.aborted_by = (is_read == Some(true)).then(|| why.clone());
+        }
+        session.finish(Outcome::Refused(session.port.refused(why, false)));
     }
 }
 

@@ -1,22 +1,29 @@
 //! What `hold` keeps of a request until its answer has come.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::time::Instant;
 
-pub(super) struct Request<N> {
+use crate::base::Moment;
+
+#[derive(Clone, Debug)]
+pub(in crate::hold) struct Request {
     /// For messages, as `PUT /a/b`. It has nothing secret.
-    pub(super) what: String,
+    pub(in crate::hold) what: String,
     /// A refusal for its token fails the job, also without `--strict`. This is coarser than `effect`.
-    pub(super) is_write: bool,
-    pub(super) effect: Effect,
-    pub(super) target: Option<Target>,
-    pub(super) note: N,
-    pub(super) sent_at: Instant,
+    pub(in crate::hold) is_write: bool,
+    pub(in crate::hold) effect: Effect,
+    pub(in crate::hold) target: Option<Target>,
+}
+
+/// A request that waits for its answer.
+#[derive(Clone, Debug)]
+pub(in crate::hold) struct Sent {
+    pub(in crate::hold) request: Request,
+    pub(in crate::hold) at: Moment,
 }
 
 /// What a request means for `--strict`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Effect {
+pub(in crate::hold) enum Effect {
     /// It is no evidence, and its failure doesn't count.
     None,
     /// A login, a `BEGIN` or the like. If it fails, the client may give up a write that `hold` never sees.
@@ -30,30 +37,32 @@ pub(super) enum Effect {
 }
 
 /// Stays the same if a client sends a write again.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(super) struct Fingerprint(u64);
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub(in crate::hold) struct Fingerprint(u64);
 
 /// A path, a key or a database. Only the gate knows its resource.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]
-pub(super) struct Target {
-    pub(super) name: String,
+pub(in crate::hold) struct Target {
+    pub(in crate::hold) name: String,
     /// For HTTP.
-    pub(super) host: Option<String>,
+    pub(in crate::hold) host: Option<String>,
 }
 
-impl<N> Request<N> {
-    pub(super) fn new(what: String, is_write: bool, note: N) -> Request<N> {
+impl Request {
+    pub(in crate::hold) fn new(what: String, is_write: bool) -> Request {
         Request {
             what,
             is_write,
             effect: Effect::None,
             target: None,
-            note,
-            sent_at: Instant::now(),
         }
     }
 
-    pub(super) fn with(self, effect: Effect, target: Option<Target>) -> Request<N> {
+    pub(in crate::hold) fn prelude(what: &str) -> Request {
+        Request::new(what.into(), false).with(Effect::Prelude, None)
+    }
+
+    pub(in crate::hold) fn with(self, effect: Effect, target: Option<Target>) -> Request {
         Request {
             effect,
             target,
@@ -62,15 +71,9 @@ impl<N> Request<N> {
     }
 }
 
-impl Request<()> {
-    pub(super) fn prelude(what: &str) -> Request<()> {
-        Request::new(what.into(), false, ()).with(Effect::Prelude, None)
-    }
-}
-
 impl Effect {
     /// `Some` for each kind of write.
-    pub(super) fn fingerprint(self) -> Option<Fingerprint> {
+    pub(in crate::hold) fn fingerprint(self) -> Option<Fingerprint> {
         match self {
             Effect::Write(own) | Effect::Pop(own) | Effect::NewFolder(own) => Some(own),
             Effect::None | Effect::Prelude | Effect::Read => None,
@@ -78,7 +81,7 @@ impl Effect {
     }
 
     /// The effect of a request with both parts. The first write stands for all.
-    pub(super) fn and(self, next: Effect) -> Effect {
+    pub(in crate::hold) fn and(self, next: Effect) -> Effect {
         match (self, next) {
             (_, Effect::None) | (Effect::Read, Effect::Prelude) => self,
             _ if self.fingerprint().is_some() => self,
@@ -88,20 +91,20 @@ impl Effect {
 }
 
 impl Fingerprint {
-    pub(super) fn of(parts: impl Hash) -> Fingerprint {
+    pub(in crate::hold) fn of(parts: impl Hash) -> Fingerprint {
         let mut hasher = DefaultHasher::new();
         parts.hash(&mut hasher);
         Fingerprint(hasher.finish())
     }
 
     /// Only the start of a long message is always at hand.
-    pub(super) fn of_start(bytes: &[u8]) -> Fingerprint {
+    pub(in crate::hold) fn of_start(bytes: &[u8]) -> Fingerprint {
         Fingerprint::of(&bytes[..bytes.len().min(1024)])
     }
 }
 
 impl Target {
-    pub(super) fn named(name: &[u8]) -> Target {
+    pub(in crate::hold) fn named(name: &[u8]) -> Target {
         Target {
             name: String::from_utf8_lossy(&name[..name.len().min(1024)]).into_owned(),
             host: None,

@@ -1,0 +1,18 @@
+//! Makes a text of a client or a server safe for a message.
+
+/// The start of a text, without characters that a terminal would obey.
+pub(super) fn printable(text: &str) -> String {
+    let mut shown = String::new();
+    for sign in text.chars().take(SHOWN_MAX) {
+        match sign {
+            '\\' | '\'' | '"' => shown.push(sign),
+            _ => shown.extend(sign.escape_debug()),
+        }
+    }
+    if text.chars().nth(SHOWN_MAX).is_some() {
+        shown.push('…');
+    }
+    shown
+}
+
+const SHOWN_MAX: usize = 300;

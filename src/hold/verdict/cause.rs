@@ -1,0 +1,207 @@
+//! Why a job's success isn't shown, and the words in which the user reads it.
+
+use std::fmt;
+
+use super::evidence::KEPT_MAX;
+use crate::base::Moment;
+use crate::hold::printable::printable;
+use crate::report::Refusal;
+
+/// `way` is the label of a `--via` or `--catch`.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(in crate::hold) enum Cause {
+    #[error("{}{}", first.describe(way), more_writes(*more))]
+    Rejected {
+        way: String,
+        first: Rejection,
+        more: usize,
+    },
+    #[error("{0}")]
+    Direct(String),
+    #[error("hold collects evidence only under --strict")]
+    NotStrict,
+    #[error("{UNPROTECTED}: at {way}, {gap}")]
+    Unprotected { way: String, gap: Gap },
+    #[error("{UNPROTECTED}: {0}")]
+    Doubt(Doubt),
+    #[error(
+        "{NO_EVIDENCE}: {} at {way} has failed, and was not repeated: {why}",
+        printable(what)
+    )]
+    Missing { way: String, what: String, why: String },
+    #[error("{NO_EVIDENCE}: more than {KEPT_MAX} writes at {way} have failed")]
+    TooManyFailures { way: String },
+    #[error("{NO_EVIDENCE}: no request at {way} has gone through to the store; {ELSEWHERE}")]
+    NoAnswer { way: String },
+}
+
+/// Writes that the gate or `hold` has turned away.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(in crate::hold) struct Rejection {
+    /// The name of the first one.
+    what: String,
+    pub(super) kind: RejectionKind,
+    at: Moment,
+    pub(super) count: usize,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum RejectionKind {
+    /// For its token.
+    Refused {
+        why: String,
+    },
+    Dropped,
+    Reset,
+    SessionFailed {
+        why: String,
+    },
+    SessionWaits,
+}
+
+/// A sign that a stale holder could write.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(in crate::hold) enum Gap {
+    #[error("{NO_GATE}")]
+    NoGate,
+    #[error("{UNFENCED}: {}: {why}", printable(what))]
+    Unfenced { what: String, why: &'static str },
+    /// From the gate's answer to a question.
+    #[error("{0}")]
+    Reported(String),
+}
+
+/// A way that has not led the job to a gate.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(in crate::hold) enum Doubt {
+    #[error(
+        "the command has sent nothing to {way}; its writes to other addresses are not protected, unless --catch names them"
+    )]
+    NothingSent { way: String },
+    #[error("{way} has caught no connection; {ELSEWHERE}")]
+    NothingCaught { way: String },
+    #[error(
+        "no gate has confirmed the command's requests at {way}; check the address and the login, and that the gate runs"
+    )]
+    Unconfirmed { way: String },
+}
+
+/// A message while the job runs.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(in crate::hold) struct Warning {
+    /// Only the first warning with this start is shown.
+    pub(in crate::hold) start: String,
+    pub(in crate::hold) rest: String,
+}
+
+impl Cause {
+    /// Names the first rejection, and counts the others. A refusal says more than a reset, so it comes before it.
+    pub(super) fn of_rejections<'r>(all: impl Iterator<Item = (&'r str, &'r Rejection)>) -> Option<Cause> {
+        let all: Vec<_> = all.collect();
+        let count: usize = all.iter().map(|(_, rejection)| rejection.count).sum();
+        let (way, first) = all
+            .into_iter()
+            .min_by_key(|(_, one)| (!one.is_certain(), one.at, &one.what))?;
+        Some(Cause::Rejected {
+            way: way.to_owned(),
+            first: first.clone(),
+            more: count - 1,
+        })
+    }
+}
+
+impl Rejection {
+    pub(super) fn new(what: &str, kind: RejectionKind, at: Moment) -> Rejection {
+        Rejection {
+            what: printable(what),
+            kind,
+            at,
+            count: 1,
+        }
+    }
+
+    fn is_certain(&self) -> bool {
+        matches!(self.kind, RejectionKind::Refused { .. } | RejectionKind::Dropped)
+    }
+
+    fn describe(&self, way: &str) -> String {
+        let what = &self.what;
+        match &self.kind {
+            RejectionKind::Refused { why } => format!("the gate refused {what} at {way}: {why}"),
+            RejectionKind::Dropped => format!(
+                "{what} at {way} was not forwarded: its client left before hold could check it; let it wait for the answer"
+            ),
+            RejectionKind::Reset => format!(
+                "the gate reset the connection of {what} at {way}, as it does for a stale token or a failed backend; its log has the reason"
+            ),
+            RejectionKind::SessionFailed { why } => Warning::failed_session(what, why).to_string(),
+            RejectionKind::SessionWaits => {
+                format!(
+                    "the gate has not answered {what}; with --claim URL, hold waits for older sessions first"
+                )
+            }
+        }
+    }
+}
+
+impl Warning {
+    fn new(start: impl Into<String>, rest: impl Into<String>) -> Warning {
+        Warning {
+            start: start.into(),
+            rest: rest.into(),
+        }
+    }
+
+    pub(super) fn of_gap(gap: &Gap) -> Warning {
+        const START: &str = "warning: the job is not protected";
+        match gap {
+            Gap::Unfenced { what, why } => Warning::new(
+                format!("{START}: {UNFENCED}"),
+                format!(": {}: {why}", printable(what)),
+            ),
+            Gap::NoGate | Gap::Reported(_) => Warning::new(format!("{START}: {gap}"), ""),
+        }
+    }
+
+    /// `why` is the refusal with its cure. `write` names the request, if it counts.
+    pub(super) fn of_refusal(refusal: &Refusal, why: &str, write: Option<&str>) -> Warning {
+        let reason = printable(refusal.heading());
+        let rest = match (why.strip_prefix(&reason).unwrap_or_default(), write) {
+            ("", Some(what)) => format!(": {}", printable(what)),
+            (rest, _) => rest.to_owned(),
+        };
+        Warning::new(format!("the gate refuses a request: {reason}"), rest)
+    }
+
+    pub(super) fn failed_session(what: &str, why: &str) -> Warning {
+        Warning::new(format!("{what} has failed: {why}"), "")
+    }
+
+    pub(super) fn broken_connection() -> Warning {
+        Warning::new(
+            "the gate broke a connection",
+            "; it may have refused a write, or received only a part of it",
+        )
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{}", self.start, self.rest)
+    }
+}
+
+fn more_writes(count: usize) -> String {
+    match count {
+        0 => String::new(),
+        1 => " (and 1 more write)".into(),
+        _ => format!(" (and {count} more writes)"),
+    }
+}
+
+pub(in crate::hold) const NO_GATE: &str = "the address is no gate, or one before version 0.7 that can't say what it fences; \
+    name the gate's listener (with TLS, if it has that) and not the store, see that its allow has this host, or upgrade the gate";
+const UNFENCED: &str = "the gate lets a write pass without a fence";
+const UNPROTECTED: &str = "--strict counts it as unprotected";
+const NO_EVIDENCE: &str = "--strict needs evidence";
+const ELSEWHERE: &str = "the command's writes to other addresses are not protected";

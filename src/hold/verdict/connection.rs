@@ -1,0 +1,246 @@
+//! Keeps the requests of one connection until they have ended, and passes each end on: to the [`Contact`] with its
+//! gate, and under `--strict` to its [`Transaction`].
+
+use std::collections::VecDeque;
+
+use super::cause::Warning;
+use super::contact::Contact;
+use super::event::{End, Event, Outcome};
+use super::evidence::Evidence;
+use super::failure::Failure;
+use super::request::{Effect, Request, Sent, Target};
+use super::transaction::Transaction;
+use super::turns::Turns;
+use crate::base::Moment;
+use crate::report::RefusalKind;
+
+pub(in crate::hold) struct Connection {
+    /// The requests without an answer, the oldest first.
+    waiting: VecDeque<Sent>,
+    /// The bytes are not requests and answers. Only a reset tells the gate that they are not whole.
+    is_opaque: bool,
+    has_client_ended: bool,
+    is_closed: bool,
+    transaction: Transaction,
+    /// For plain TCP under `--strict`.
+    turns: Option<Turns>,
+}
+
+/// What an event can change beside its connection, and when it has happened.
+pub(super) struct Context<'w> {
+    pub(super) contact: &'w mut Contact,
+    /// Only under `--strict`.
+    pub(super) evidence: Option<&'w mut Evidence>,
+    pub(super) now: Moment,
+}
+
+impl Connection {
+    pub(super) fn new(port: u16) -> Connection {
+        Connection {
+            waiting: VecDeque::new(),
+            is_opaque: false,
+            has_client_ended: false,
+            is_closed: false,
+            transaction: Transaction::new(port),
+            turns: None,
+        }
+    }
+
+    pub(super) fn note(&mut self, event: Event, context: &mut Context<'_>) -> Option<Warning> {
+        let now = context.now;
+        match event {
+            Event::Opened => {}
+            Event::Command(command) => self.transaction.command = Some(command),
+            Event::LogsIn { database, effect } => self.log_in(database, effect),
+            Event::Sent(request) => self.waiting.push_back(Sent { request, at: now }),
+            Event::Extended { what, effect } => self.extend(what, effect),
+            Event::AnswerBegan => self.begin_answer(context),
+            Event::PathExists => self.note_path(context),
+            Event::Finished(outcome) => return self.finish(&outcome, context),
+            Event::Unsent => self.drop_unsent(context),
+            Event::RolledBack => self.transaction.roll_back(),
+            Event::Aborted => context.if_strict(|evidence| self.transaction.abort(evidence, now)),
+            Event::Upgraded => self.is_opaque = true,
+            Event::Plain { what, has_begun } => {
+                self.is_opaque = true;
+                context.if_strict(|_| self.turns = Some(Turns::new(what, has_begun)));
+            }
+            Event::BytesSent => self.turns.as_mut()?.note_sent(now),
+            Event::BytesReceived => self.receive_bytes(context),
+            Event::Probed { is_store_alive } => {
+                self.take_turn(context, |turns| turns.conclude(is_store_alive))
+            }
+            Event::Goodbye => self.transaction.has_left = true,
+            Event::ClientEnded => self.end_client(context),
+            Event::GateEnded { is_broken, is_reset } => return self.end_gate(is_broken, is_reset, context),
+            Event::Closed(end) => self.close(end, context),
+        }
+        None
+    }
+
+    pub(in crate::hold) fn oldest(&self) -> Option<&Sent> {
+        self.waiting.front()
+    }
+
+    pub(in crate::hold) fn is_opaque(&self) -> bool {
+        self.is_opaque
+    }
+
+    pub(in crate::hold) fn has_client_ended(&self) -> bool {
+        self.has_client_ended
+    }
+
+    /// Whether the rest of the answers can change the verdict, although the client has gone.
+    pub(in crate::hold) fn needs_answers(&self, is_strict: bool) -> bool {
+        let matters = |Sent { request, .. }: &Sent| {
+            request.is_write || is_strict && request.effect.fingerprint().is_some()
+        };
+        match self.is_opaque {
+            true => self.has_client_ended,
+            false => !self.has_client_ended || self.waiting.iter().any(matters),
+        }
+    }
+
+    /// Whether the client's last bytes have arrived only if the store is still alive. They count as lost until
+    /// [`Event::Probed`] says so.
+    pub(in crate::hold) fn needs_probe(&self) -> bool {
+        self.is_closed && self.turns.as_ref().is_some_and(Turns::is_unanswered)
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        self.is_closed && !self.needs_probe()
+    }
+
+    /// Whether a prelude finds the store down with this outcome, and the client's command line is not known yet.
+    pub(super) fn lacks_command(&self, outcome: &Outcome) -> bool {
+        let is_prelude = self
+            .oldest()
+            .is_some_and(|sent| sent.request.effect == Effect::Prelude);
+        is_prelude
+            && self.transaction.command.is_none()
+            && outcome.failure_kind() == Some(RefusalKind::Unreachable)
+    }
+
+    fn log_in(&mut self, database: Target, effect: Effect) {
+        if let Some(login) = self.waiting.front_mut() {
+            login.request.target = Some(database.clone());
+            login.request.effect = effect;
+        }
+        self.transaction.database = Some(database);
+    }
+
+    fn extend(&mut self, what: Option<String>, effect: Effect) {
+        let Some(Sent { request, .. }) = self.waiting.back_mut() else {
+            return;
+        };
+        request.effect = request.effect.and(effect);
+        if let Some(what) = what {
+            request.what = what;
+        }
+    }
+
+    /// If the client leaves now, nobody has to wait for the rest of a long result.
+    fn begin_answer(&mut self, context: &mut Context<'_>) {
+        let Some(sent) = self.waiting.front_mut() else {
+            return;
+        };
+        sent.request.is_write = false;
+        if sent.request.effect == Effect::Read {
+            context.if_strict(|evidence| self.transaction.note_answer(sent, evidence));
+        }
+    }
+
+    fn note_path(&self, context: &mut Context<'_>) {
+        if let Some(Sent { request, .. }) = self.oldest()
+            && request.effect != Effect::None
+            && let Some(target) = &request.target
+        {
+            let path = target.name.split('?').next().unwrap_or_default();
+            context.if_strict(|evidence| evidence.note_existing(path));
+        }
+    }
+
+    fn finish(&mut self, outcome: &Outcome, context: &mut Context<'_>) -> Option<Warning> {
+        let now = context.now;
+        let sent = self.waiting.pop_front();
+        if let Some(sent) = &sent {
+            context.if_strict(|evidence| self.transaction.finish(sent, outcome, evidence, now));
+        }
+        context.contact.note_outcome(sent.as_ref(), outcome, now)
+    }
+
+    /// The bytes may be the start of a write.
+    fn drop_unsent(&mut self, context: &mut Context<'_>) {
+        let now = context.now;
+        let unsent = Sent {
+            request: Request::prelude("a request"),
+            at: now,
+        };
+        context.if_strict(|evidence| self.transaction.fail(&unsent, &Failure::broken(), evidence, now));
+    }
+
+    fn receive_bytes(&mut self, context: &mut Context<'_>) {
+        // The session no longer waits for its resource.
+        if let Some(session) = self.waiting.front_mut() {
+            session.request.target = None;
+        }
+        self.take_turn(context, Turns::note_received);
+    }
+
+    fn take_turn(
+        &mut self,
+        context: &mut Context<'_>,
+        turn: impl FnOnce(&mut Turns) -> Option<(Sent, Outcome)>,
+    ) {
+        let now = context.now;
+        if let Some((sent, outcome)) = self.turns.as_mut().and_then(turn) {
+            context.if_strict(|evidence| self.transaction.finish(&sent, &outcome, evidence, now));
+        }
+    }
+
+    fn end_client(&mut self, context: &mut Context<'_>) {
+        let now = context.now;
+        if let Some(last) = self.waiting.back() {
+            context.if_strict(|evidence| self.transaction.give_up(last, evidence, now));
+        }
+        self.has_client_ended = true;
+        self.transaction.has_left = true;
+    }
+
+    fn end_gate(&mut self, is_broken: bool, is_reset: bool, context: &mut Context<'_>) -> Option<Warning> {
+        // The gate also resets a client that has left while its command waits.
+        let may_be_cut = self.is_opaque || !self.has_client_ended;
+        let unanswered = self.lose_unanswered(context);
+        for write in unanswered.iter().filter(|sent| sent.request.is_write) {
+            if is_reset && may_be_cut {
+                context.contact.note_reset(&write.request, context.now);
+            } else if self.is_opaque {
+                context.contact.note_answer(write);
+            }
+        }
+        (is_broken && may_be_cut).then(Warning::broken_connection)
+    }
+
+    fn close(&mut self, end: Option<End>, context: &mut Context<'_>) {
+        let now = context.now;
+        self.lose_unanswered(context);
+        self.take_turn(context, |turns| turns.close(end, now));
+        context.if_strict(|evidence| self.transaction.close(evidence));
+        self.is_closed = true;
+    }
+
+    fn lose_unanswered(&mut self, context: &mut Context<'_>) -> Vec<Sent> {
+        let now = context.now;
+        let unanswered = Vec::from(std::mem::take(&mut self.waiting));
+        context.if_strict(|evidence| self.transaction.lose(&unanswered, evidence, now));
+        unanswered
+    }
+}
+
+impl Context<'_> {
+    fn if_strict(&mut self, note: impl FnOnce(&mut Evidence)) {
+        if let Some(evidence) = &mut self.evidence {
+            note(evidence);
+        }
+    }
+}

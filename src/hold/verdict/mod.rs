@@ -1,0 +1,199 @@
+//! Decides whether a job that has exited with 0 keeps that code, or gets 76. [`Review::verdict`] has all the reasons.
+//! `hold` also exits with 76 if it loses its lock or a claim is stale, but then the job has not run to its end.
+//!
+//! This module is pure. The local ports tell a [`Judge`] what happens (`event.rs`), and pass the time. After the job, the
+//! judge gives a [`Review`]. That may have questions for a gate, and then has the [`Verdict`].
+//!
+//! A *way* is one `--via` or `--catch`. Each has its own state (`way.rs`):
+//!
+//! | file | follows | needs `--strict` |
+//! | --- | --- | --- |
+//! | `contact.rs` | what one gate has refused, and whether it protects the job | no |
+//! | `connection.rs` | the requests of one connection that have no answer yet | no |
+//! | `transaction.rs` | which of them have arrived, and which have failed | yes |
+//! | `turns.rs` | the same for plain TCP, whose bytes can't be read | yes |
+//! | `evidence.rs` | the failed writes of all connections, until the job repeats them | yes |
+//! | `search.rs` | whether a write to another path or key was such a repetition | yes |
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
+
+mod cause;
+mod connection;
+mod contact;
+mod event;
+mod evidence;
+mod failure;
+mod request;
+mod search;
+#[cfg(test)]
+mod tests;
+mod transaction;
+mod turns;
+mod way;
+
+pub(super) use self::cause::{Cause, Gap, NO_GATE, Warning};
+pub(super) use self::connection::Connection;
+pub(super) use self::contact::Contact;
+pub(super) use self::event::{ConnectionId, End, Event, NodeEvent, Outcome, PortEvent, PortId, Refused};
+pub(super) use self::failure::Failure;
+pub(super) use self::request::{Effect, Fingerprint, Request, Sent, Target};
+pub(super) use self::way::WayKind;
+use self::way::{Findings, Way};
+use crate::base::Moment;
+use crate::report::RefusalKind;
+
+/// Whether all writes of the job have reached the store, behind a fence.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Verdict {
+    Shown,
+    /// A write was turned away, and the job has not repeated it.
+    Refuted(Cause),
+    Unknown(Cause),
+}
+
+/// Follows a job while it runs.
+pub(super) struct Judge {
+    is_strict: bool,
+    ways: Vec<Way>,
+}
+
+/// What is known of a job that has ended.
+pub(super) struct Review {
+    is_strict: bool,
+    /// False for a command of `--follow` that never led. It had no reason to write.
+    has_led: bool,
+    /// Why `--direct` has refused a connection.
+    refused_connection: Option<String>,
+    ways: Vec<Findings>,
+}
+
+impl Verdict {
+    /// Why exit code 0 becomes 76. `None` if it stays.
+    pub(super) fn objection(self, is_strict: bool) -> Option<Cause> {
+        match self {
+            Verdict::Shown => None,
+            Verdict::Refuted(cause) => Some(cause),
+            Verdict::Unknown(cause) => is_strict.then_some(cause),
+        }
+    }
+}
+
+impl Review {
+    /// The first check that fails gives the cause.
+    pub(super) fn verdict(&self) -> Verdict {
+        if let Some(cause) = Cause::of_rejections(self.ways.iter().flat_map(Findings::rejections)) {
+            return Verdict::Refuted(cause);
+        }
+        if let Some(why) = &self.refused_connection {
+            return Verdict::Refuted(Cause::Direct(why.clone()));
+        }
+        if !self.is_strict {
+            return Verdict::Unknown(Cause::NotStrict);
+        }
+        if let Some(gap) = self.ways.iter().find_map(Findings::gap) {
+            return Verdict::Unknown(gap);
+        }
+        if let Some(doubt) = self.doubts(true).next() {
+            return Verdict::Unknown(Cause::Doubt(doubt));
+        }
+        let mut lacks = self.ways.iter().filter_map(|way| self.lack_of_evidence(way));
+        lacks.next().unwrap_or(Verdict::Shown)
+    }
+
+    fn lack_of_evidence(&self, findings: &Findings) -> Option<Verdict> {
+        let way = findings.label.clone();
+        if let Some(missing) = findings.search.first_missing() {
+            let cause = Cause::Missing {
+                way,
+                what: missing.write.what.clone(),
+                why: missing.failure.why.clone(),
+            };
+            return Some(match missing.failure.kind {
+                RefusalKind::InDoubt => Verdict::Unknown(cause),
+                RefusalKind::Token
+                | RefusalKind::Temporary
+                | RefusalKind::Unreachable
+                | RefusalKind::Final => Verdict::Refuted(cause),
+            });
+        }
+        if findings.has_overflowed {
+            return Some(Verdict::Unknown(Cause::TooManyFailures { way }));
+        }
+        (self.has_led && !findings.has_reached_store).then_some(Verdict::Unknown(Cause::NoAnswer { way }))
+    }
+
+    /// The ways that have not led the job to a gate. The job may have written to the store directly.
+    pub(super) fn doubts(&self, has_succeeded: bool) -> impl Iterator<Item = cause::Doubt> {
+        let ways = self.ways.iter().filter(|_| self.has_led);
+        ways.filter_map(move |way| way.doubt(has_succeeded))
+    }
+
+    /// A way, and a path or key whose resources its gate has to name. Without the answer, a write stays missing.
+    pub(super) fn question(&self) -> Option<(usize, &Target)> {
+        let mut ways = self.ways.iter().enumerate();
+        let (way, findings) = ways.find(|(_, way)| way.search.first_missing().is_some())?;
+        Some((way, findings.search.question()?))
+    }
+
+    /// Takes the answer to [`Review::question`]. It is empty if no gate can tell.
+    pub(super) fn note_resources(&mut self, way: usize, resources: Vec<String>) {
+        self.ways[way].search.note_resources(resources);
+    }
+
+    /// The gate says after the job that it no longer fences the sessions of this way.
+    pub(super) fn note_gap(&mut self, way: usize, gap: Gap) {
+        self.ways[way].gap.get_or_insert(gap);
+    }
+
+    pub(super) fn note_refused_connection(&mut self, why: String) {
+        self.refused_connection = Some(why);
+    }
+}
+
+impl Judge {
+    pub(super) fn new(is_strict: bool) -> Judge {
+        Judge {
+            is_strict,
+            ways: Vec::new(),
+        }
+    }
+
+    /// Returns the way's index, for [`PortId::way`]. `label` is its name in messages.
+    pub(super) fn add_way(&mut self, label: String, kind: WayKind, gates: usize) -> usize {
+        self.ways.push(Way::new(label, kind, gates, self.is_strict));
+        self.ways.len() - 1
+    }
+
+    /// Returns what the user should know at once.
+    pub(super) fn note_at_port(&mut self, port: PortId, event: PortEvent, now: Moment) -> Option<Warning> {
+        self.ways[port.way].note_at_port(port, event, now)
+    }
+
+    /// The first event begins a connection. Returns what the user should know at once.
+    pub(super) fn note(&mut self, id: ConnectionId, event: Event, now: Moment) -> Option<Warning> {
+        self.ways[id.port.way].note(id, event, now)
+    }
+
+    /// Whether [`Event::Command`] should come before this event. It takes long to find a client's command line.
+    pub(super) fn wants_command(&self, id: ConnectionId, next: &Event) -> bool {
+        self.ways[id.port.way].wants_command(id, next)
+    }
+
+    pub(super) fn contact(&self, port: PortId) -> &Contact {
+        self.ways[port.way].contact(port)
+    }
+
+    pub(super) fn connection(&self, id: ConnectionId) -> Option<&Connection> {
+        self.ways[id.port.way].connection(id)
+    }
+
+    /// The job has ended. A connection that has not reported its end counts as broken.
+    pub(super) fn review(&mut self, has_led: bool, now: Moment) -> Review {
+        Review {
+            is_strict: self.is_strict,
+            has_led,
+            refused_connection: None,
+            ways: self.ways.iter_mut().map(|way| way.end(has_led, now)).collect(),
+        }
+    }
+}

@@ -1,0 +1,466 @@
+//! Each row has the steps of a job, and its verdict. [`step`] says what the words mean.
+
+use super::*;
+
+#[test]
+fn a_refusal_for_the_token_counts_with_and_without_strict() {
+    for is_strict in [false, true] {
+        check(
+            is_strict,
+            &[
+                (
+                    "write a1; stale-token",
+                    "refuted: the gate refused SET a1 at $STORE: stale-token",
+                ),
+                ("write a1; wrong-lock; write a1; done", "refuted: wrong-lock"),
+                (
+                    "write a1; stale-token; write a2; stale-token",
+                    "refuted: SET a1 at $STORE: stale-token (and 1 more write)",
+                ),
+                (
+                    "write a1; reset",
+                    "refuted: the gate reset the connection of SET a1",
+                ),
+                (
+                    "write a1; reset; connect; write a2; done",
+                    "refuted: the gate reset",
+                ),
+                (
+                    "write a1; reset; connect; write a1; draining",
+                    "refuted: the gate reset",
+                ),
+                (
+                    "write a1; reset; connect; write a2; stale-token",
+                    "refuted: the gate refused SET a2",
+                ),
+                ("dropped", "refuted: was not forwarded"),
+                ("read; done; direct", "refuted: --direct"),
+            ],
+        );
+    }
+}
+
+#[test]
+fn without_strict_nothing_else_changes_the_exit_code() {
+    let rows = [
+        "write a1; done",
+        "write a1; draining",
+        "write a1; unmatched-write",
+        "write a1; break",
+        "write a1",
+        "read; stale-token",
+        "read; reset",
+        "write a1; reset; connect; write a1; declined",
+        "write a1; leave; reset",
+        "write a1; answering; reset",
+        "unmatched",
+        "",
+    ];
+    for steps in rows {
+        let verdict = play(false, steps);
+        assert_eq!(verdict, Verdict::Unknown(Cause::NotStrict), "{steps}");
+        assert_eq!(verdict.objection(false), None);
+    }
+}
+
+#[test]
+fn success_needs_an_answer_of_the_store_behind_a_fence() {
+    check(
+        true,
+        &[
+            ("write a1; done", "shown"),
+            ("read; done", "shown"),
+            ("read; answering", "shown"),
+            ("write a1; declined", "shown"),
+            ("", "unknown: no gate has confirmed"),
+            ("prelude; done", "unknown: no request at $STORE has gone through"),
+            ("read; draining", "unknown: no request at $STORE has gone through"),
+            (
+                "write a1; done; unmatched",
+                "unknown: without a fence: a request: no rule matches",
+            ),
+            ("write a1; done; no-gate", "unknown: the address is no gate"),
+            (
+                "write a1; done; unread",
+                "unknown: reads the token in another place",
+            ),
+            (
+                "write a1; done; reloaded",
+                "unknown: at $STORE, the rule only observes",
+            ),
+            ("follow", "shown"),
+            ("follow; unread", "shown"),
+            ("follow; prelude; draining", "shown"),
+            ("follow; write a1; draining", "refuted: SET a1"),
+        ],
+    );
+}
+
+#[test]
+fn a_way_without_a_connection_is_a_doubt() {
+    for (kind, wanted) in [
+        (WayKind::Via, "has sent nothing to B"),
+        (WayKind::Catch, "B has caught no connection"),
+    ] {
+        let mut job = Job::new(true);
+        job.judge.add_way("B".into(), kind, 1);
+        job.connect(1);
+        job.note(Event::Sent(write("a1")));
+        job.answer(Outcome::Done);
+        assert_is(&job.end(true).verdict(), &format!("unknown: {wanted}"), "");
+    }
+}
+
+#[test]
+fn a_failed_write_is_missing_until_it_is_repeated() {
+    check(
+        true,
+        &[
+            (
+                "write a1; draining",
+                "refuted: SET a1 at $STORE has failed, and was not repeated: draining",
+            ),
+            ("write a1; draining; write a1; done", "shown"),
+            ("write a1; draining; write a1; declined", "shown"),
+            ("write a1; draining; write a1; unavailable", "refuted: SET a1"),
+            ("write a1; draining; write a2; done", "shown"),
+            ("write a1; draining; write a2; done; write b1; done", "shown"),
+            ("write a1; draining; write a2; done; mute", "refuted: SET a1"),
+            ("write a1; draining; write a2; declined", "refuted: SET a1"),
+            ("write a1; draining; write b1; done", "refuted: SET a1"),
+            (
+                "write a1; draining; write b1; draining; write a2; done",
+                "refuted: SET b1",
+            ),
+            ("write a1; draining; read; done", "refuted: SET a1"),
+            ("write a2; done; write a1; draining", "refuted: SET a1"),
+            ("write a1; write a2; draining; done", "refuted: SET a1"),
+            ("write a1; write a2; leave; draining; done", "shown"),
+            (
+                "write a1; unmatched-write; write a2; done",
+                "refuted: unmatched-write",
+            ),
+            (
+                "read; done; write a1; break",
+                "unknown: its connection has ended too early",
+            ),
+            (
+                "read; done; write a1",
+                "unknown: its connection has ended too early",
+            ),
+            ("write a1; upstream-failed; write a2; done", "unknown: SET a1"),
+            ("write a1; break; connect; write a1; done", "shown"),
+            ("write a1; connect; write a1; done", "shown"),
+            ("write a1; done; read; break", "shown"),
+            ("write a1; done; pop a2; break", "shown"),
+            ("write a1; done; pop a2; draining", "refuted: SET a2"),
+            ("folder a; unmatched-write; write a/1; exists; done", "shown"),
+            (
+                "folder b; unmatched-write; write a/1; exists; done",
+                "refuted: SET b",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn a_write_in_a_transaction_counts_at_its_commit() {
+    check(
+        true,
+        &[
+            ("write a1; queued; commit; done", "shown"),
+            ("write a1; queued; commit; draining", "refuted: SET a1"),
+            ("write a1; queued; commit; break", "unknown: SET a1"),
+            ("write a1; queued; break", "unknown: SET a1"),
+            ("write a1; queued; goodbye; break", "shown"),
+            ("write a1; queued; roll-back; break", "shown"),
+            (
+                "write a1; draining; write a1; queued; roll-back; commit; done",
+                "refuted: SET a1",
+            ),
+            ("write a1; draining; write a1; queued; commit; done", "shown"),
+            ("read; draining; write a1; queued; abort", "refuted: SET a1"),
+            ("write a1; queued; read; unavailable; abort", "shown"),
+            (
+                "login a; done; write b1; draining; connect; login a; done; write c1; done",
+                "shown",
+            ),
+            (
+                "login a; done; write b1; break; connect; login b; done; write b1; done",
+                "unknown: SET b1",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn a_failed_prelude_stands_for_the_write_that_may_have_followed() {
+    check(
+        true,
+        &[
+            ("read; done; prelude; draining", "refuted: BEGIN"),
+            ("prelude; draining; read; done", "shown"),
+            ("prelude; draining; break; connect; write b1; done", "shown"),
+            ("prelude; draining; break; connect; read; done", "refuted: BEGIN"),
+            ("prelude; draining; break; node 2; read; done", "shown"),
+            ("read; done; node 2; prelude; draining", "shown"),
+            (
+                "prelude; not-allowed; break; connect; write a1; done",
+                "refuted: BEGIN",
+            ),
+            ("read; done; prelude; leave; break", "shown"),
+            (
+                "read; done; prelude; wait 800; leave; break",
+                "refuted: the client has left before the answer",
+            ),
+            ("read; done; connect; login a; no-session; break", "shown"),
+            ("read; done; unsent; break", "unknown: a request"),
+            (
+                "run x; prelude; upstream-unreachable; break; connect; run x; read; done",
+                "shown",
+            ),
+            (
+                "run x; prelude; upstream-unreachable; break; connect; run y; read; done",
+                "refuted: BEGIN",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn the_last_bytes_of_plain_tcp_need_an_answer_or_a_store_that_is_alive() {
+    check(
+        true,
+        &[
+            ("plain; send; receive; break", "shown"),
+            ("plain; send; client-closes", "shown"),
+            ("plain; send; wait 300; client-closes; alive", "shown"),
+            (
+                "plain; send; wait 300; client-closes; dead",
+                "unknown: the session",
+            ),
+            ("plain; send; receive; send; gate-closes; alive", "shown"),
+            ("plain; send; receive; send; gate-closes", "unknown: the session"),
+            ("plain; send; receive; send; break", "unknown: the session"),
+            ("plain; send; receive; send", "unknown: the session"),
+            ("plain; send; break; connect; plain; send; receive", "shown"),
+            (
+                "plain; send; receive; connect; plain; break",
+                "unknown: the session",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn a_caught_session_counts_if_the_gate_or_each_node_has_failed() {
+    check(
+        false,
+        &[
+            ("asked", "refuted: the gate has not answered the session"),
+            ("asked; opened; asked", "unknown: only under --strict"),
+            (
+                "opened; asked; late",
+                "refuted: the gate has not answered the session",
+            ),
+            (
+                "asked; node-refused upstream-unreachable",
+                "refuted: the session has failed",
+            ),
+            (
+                "opened; node-refused upstream-unreachable",
+                "unknown: only under --strict",
+            ),
+            (
+                "opened; node-refused draining",
+                "refuted: the session has failed: draining",
+            ),
+            ("node-refused draining; opened", "unknown: only under --strict"),
+            (
+                "node-refused stale-token; opened",
+                "refuted: the gate refused the session",
+            ),
+        ],
+    );
+}
+
+#[test]
+fn more_failed_writes_than_can_be_kept_are_no_success() {
+    let mut job = Job::new(true);
+    job.connect(1);
+    for number in 0..=evidence::KEPT_MAX {
+        job.note(Event::Sent(write(&format!("a{number}"))));
+        job.note(Event::Finished(Outcome::Failed(Failure::timed_out())));
+    }
+    job.note(Event::Sent(write("a")));
+    job.answer(Outcome::Done);
+    assert_is(&job.end(true).verdict(), "unknown: more than 100000 writes", "");
+}
+
+#[test]
+fn a_connection_is_forgotten_when_it_is_over() {
+    let mut job = Job::new(true);
+    let id = job.connect(1);
+    for word in ["plain", "send", "gate-closes"] {
+        step(&mut job, word);
+    }
+    assert!(job.judge.connection(id).unwrap().needs_probe());
+    step(&mut job, "alive");
+    assert!(job.judge.connection(id).is_none());
+}
+
+#[test]
+fn a_text_of_the_job_stays_text() {
+    assert_is(
+        &play(true, "write a\x1b[2J\n; draining"),
+        r"refuted: SET a\u{1b}[2J\n at",
+        "",
+    );
+    assert_is(
+        &play(false, "write a\x1b[2J\n; reset"),
+        r"refuted: SET a\u{1b}[2J\n at",
+        "",
+    );
+}
+
+fn check(is_strict: bool, rows: &[(&str, &str)]) {
+    for (steps, wanted) in rows {
+        assert_is(&play(is_strict, steps), wanted, steps);
+    }
+}
+
+/// `wanted` has the kind of the verdict, and a part of its cause.
+fn assert_is(verdict: &Verdict, wanted: &str, steps: &str) {
+    let (kind, cause) = match verdict {
+        Verdict::Shown => ("shown", String::new()),
+        Verdict::Refuted(cause) => ("refuted", cause.to_string()),
+        Verdict::Unknown(cause) => ("unknown", cause.to_string()),
+    };
+    let (wanted_kind, words) = wanted.split_once(": ").unwrap_or((wanted, ""));
+    assert!(
+        kind == wanted_kind && cause.contains(words),
+        "{steps}: {kind}: {cause}"
+    );
+}
+
+/// `mute`, `direct` and `reloaded` are about the time after the job.
+fn play(is_strict: bool, steps: &str) -> Verdict {
+    let mut review = run(is_strict, steps).end(!steps.ends_with("mute"));
+    if steps.ends_with("direct") {
+        review.note_refused_connection("--direct has refused it".into());
+    }
+    if steps.ends_with("reloaded") {
+        review.note_gap(0, Gap::Reported("the rule only observes".into()));
+    }
+    review.verdict()
+}
+
+fn run(is_strict: bool, steps: &str) -> Job {
+    let mut job = Job::new(is_strict);
+    job.connect(1);
+    for words in steps.split("; ") {
+        step(&mut job, words);
+    }
+    job
+}
+
+/// Any other word is the reason of a refusal.
+fn step(job: &mut Job, words: &str) {
+    let (verb, name) = words.split_once(' ').unwrap_or((words, ""));
+    if let Some(event) = event(verb, name) {
+        return job.note(event);
+    }
+    if let Some(event) = node_event(verb, name) {
+        let what = "the session".into();
+        return job.note_at_port(PortEvent::Node { what, event });
+    }
+    match verb {
+        "" | "mute" | "direct" | "reloaded" => {}
+        "follow" => job.has_led = false,
+        "wait" => _ = job.wait(name.parse().unwrap()),
+        "connect" => _ = job.connect(1),
+        "node" => _ = job.connect(name.parse().unwrap()),
+        "login" => {
+            job.note(Event::Sent(Request::new("the login".into(), false)));
+            job.note(Event::LogsIn {
+                database: Target::named(name.as_bytes()),
+                effect: Effect::Prelude,
+            });
+        }
+        "done" => job.answer(Outcome::Done),
+        "queued" => job.answer(Outcome::Uncommitted),
+        "declined" => job.answer(Outcome::Declined),
+        "unavailable" => job.answer(Outcome::Unavailable),
+        "unmatched" => job.pass(Some(Fencing::Unmatched)),
+        "unread" => job.pass(Some(Fencing::Unread)),
+        "no-gate" => job.pass(None),
+        "plain" => {
+            job.pass(Some(Fencing::Ok));
+            let what = "the session".into();
+            job.note(Event::Plain {
+                what,
+                has_begun: false,
+            });
+        }
+        "dropped" => job.note_at_port(PortEvent::Dropped {
+            what: "PUT /a".into(),
+        }),
+        "break" => job.cut(false),
+        "reset" => job.cut(true),
+        reason => {
+            assert!(Refusal::read(reason).reason.is_some(), "{reason} is no step");
+            job.refuse(reason);
+        }
+    }
+}
+
+fn event(verb: &str, name: &str) -> Option<Event> {
+    let with = |effect| {
+        Event::Sent(Request {
+            effect,
+            ..write(name)
+        })
+    };
+    let closed = |is_by_client| {
+        Event::Closed(Some(End {
+            is_by_client,
+            is_broken: false,
+        }))
+    };
+    Some(match verb {
+        "write" => Event::Sent(write(name)),
+        "pop" => with(Effect::Pop(Fingerprint::of(name))),
+        "folder" => with(Effect::NewFolder(Fingerprint::of(name))),
+        "read" => Event::Sent(read()),
+        "prelude" => Event::Sent(Request::prelude("BEGIN")),
+        "commit" => Event::Sent(Request::new("COMMIT".into(), false)),
+        "run" => Event::Command(Fingerprint::of(name)),
+        "answering" => Event::AnswerBegan,
+        "exists" => Event::PathExists,
+        "no-session" => Event::Finished(Outcome::NoSession),
+        "unsent" => Event::Unsent,
+        "roll-back" => Event::RolledBack,
+        "abort" => Event::Aborted,
+        "goodbye" => Event::Goodbye,
+        "leave" => Event::ClientEnded,
+        "send" => Event::BytesSent,
+        "receive" => Event::BytesReceived,
+        "client-closes" => closed(true),
+        "gate-closes" => closed(false),
+        "alive" => Event::Probed { is_store_alive: true },
+        "dead" => Event::Probed {
+            is_store_alive: false,
+        },
+        _ => return None,
+    })
+}
+
+fn node_event(verb: &str, reason: &str) -> Option<NodeEvent> {
+    Some(match verb {
+        "asked" => NodeEvent::Asked,
+        "late" => NodeEvent::Late,
+        "opened" => NodeEvent::Opened,
+        "node-refused" => NodeEvent::Refused(refused(reason)),
+        _ => return None,
+    })
+}

@@ -1,0 +1,110 @@
+//! What both directions of a connection share: its name at the judge, and a note for each request that waits.
+
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+
+use parking_lot::Mutex;
+
+use super::one_way::Broken;
+use super::{Port, peer};
+use crate::hold::verdict::{Connection, ConnectionId, End, Event, Fingerprint, Outcome, Request};
+
+/// `N` is what the reader of an answer has to know about its request.
+pub(super) struct Session<'p, N> {
+    pub(super) port: &'p Port,
+    id: ConnectionId,
+    /// Its address, in the protocols in which a command may wait for the store.
+    client: Option<SocketAddr>,
+    /// The oldest first. The judge has the requests themselves.
+    notes: Mutex<VecDeque<N>>,
+}
+
+impl<'p, N> Session<'p, N> {
+    /// Call [`Session::close`] at the end. Until then, the judge keeps the connection.
+    pub(super) fn open(port: &'p Port, client: Option<SocketAddr>) -> Self {
+        let session = Session {
+            port,
+            id: port.new_connection(),
+            client,
+            notes: Mutex::default(),
+        };
+        session.report(Event::Opened);
+        session
+    }
+
+    /// For the events that neither add nor end a request.
+    pub(super) fn report(&self, event: Event) {
+        let wants_command = self.port.reporter.judge().wants_command(self.id, &event);
+        if wants_command && let Some(command) = self.find_command() {
+            self.port.report_on(self.id, Event::Command(command));
+        }
+        self.port.report_on(self.id, event);
+    }
+
+    /// Reports a request, before it is sent.
+    pub(super) fn expect(&self, request: Request, note: N) {
+        self.notes.lock().push_back(note);
+        self.report(Event::Sent(request));
+    }
+
+    /// Reports how the oldest request has ended, before the client learns it. Returns its note.
+    pub(super) fn finish(&self, outcome: Outcome) -> Option<N> {
+        self.report(Event::Finished(outcome));
+        self.notes.lock().pop_front()
+    }
+
+    /// No more answers come.
+    pub(super) fn end_answers(&self, is_broken: bool, is_reset: bool) {
+        self.notes.lock().clear();
+        self.report(Event::GateEnded { is_broken, is_reset });
+    }
+
+    pub(super) fn close(&self, end: Option<End>) {
+        self.report(Event::Closed(end));
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.notes.lock().is_empty()
+    }
+
+    pub(super) fn first_note<T>(&self, read: impl FnOnce(&mut N) -> T) -> Option<T> {
+        self.notes.lock().front_mut().map(read)
+    }
+
+    /// The name of the oldest request.
+    pub(super) fn first_name(&self) -> Option<String> {
+        self.judged(|connection| Some(connection.oldest()?.request.what.clone()))?
+    }
+
+    /// Reads what the judge knows of this connection. `None` if it is over.
+    pub(super) fn judged<T>(&self, read: impl FnOnce(&Connection) -> T) -> Option<T> {
+        self.port.reporter.judge().connection(self.id).map(read)
+    }
+
+    /// Forwards requests that can't get a token later. If they have none, their connection ends when the term begins.
+    pub(super) async fn until_outdated(
+        &self,
+        has_token: bool,
+        forwarding: impl Future<Output = Result<(), Broken>>,
+    ) -> Result<(), Broken> {
+        tokio::select! {
+            biased;
+            () = self.port.term.begun(), if !has_token => Err(self.outdated("its protocol takes a token only at the start")),
+            ended = forwarding => ended,
+        }
+    }
+
+    /// Says why a connection that is older than the term has to end.
+    pub(super) fn outdated(&self, why: &str) -> Broken {
+        self.port.warnings.once(
+            "a connection from before the command's term is reset",
+            &format!(", because {why}. A new one has the number"),
+        );
+        Broken::ByHold
+    }
+
+    /// This searches the open files of all the job's processes.
+    fn find_command(&self) -> Option<Fingerprint> {
+        peer::command_line(self.client?, self.port.id.number).map(Fingerprint::of)
+    }
+}

@@ -1,0 +1,47 @@
+//! Shows each kind of warning about a local port once.
+
+use std::collections::HashSet;
+
+use parking_lot::Mutex;
+
+use crate::hold::say::say;
+
+pub(super) struct Warnings {
+    /// `$NAME`, or `--catch ADDRESS`.
+    label: String,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    is_silent: bool,
+    shown: HashSet<String>,
+}
+
+impl Warnings {
+    pub(super) fn of(label: &str) -> Warnings {
+        Warnings {
+            label: label.to_owned(),
+            state: Mutex::default(),
+        }
+    }
+
+    /// No later message is shown.
+    pub(super) fn silence(&self) {
+        self.state.lock().is_silent = true;
+    }
+
+    pub(super) fn is_silent(&self) -> bool {
+        self.state.lock().is_silent
+    }
+
+    /// Shows a message, unless one with this start was shown.
+    pub(super) fn once(&self, start: &str, rest: &str) {
+        let State { is_silent, shown } = &mut *self.state.lock();
+        if !*is_silent && shown.len() < WARNINGS_MAX && shown.insert(start.to_owned()) {
+            say!("{}: {start}{rest}", self.label);
+        }
+    }
+}
+
+const WARNINGS_MAX: usize = 20;
