@@ -8,6 +8,7 @@ pub mod conversation;
 pub mod delete_objects;
 pub(crate) mod destination;
 pub mod http1;
+pub(crate) mod intent;
 pub(crate) mod login;
 pub mod mysql;
 mod outline;

@@ -31,6 +31,8 @@ pub(super) struct Write {
     pub(super) fingerprint: Fingerprint,
     pub(super) target: Option<Target>,
     pub(super) is_new_folder: bool,
+    /// Otherwise it may be a read.
+    pub(super) is_certain: bool,
     pub(super) sent_at: Moment,
 }
 
@@ -116,6 +118,9 @@ impl Evidence {
 
     pub(super) fn note_written(&mut self, write: Write) {
         self.note_answered(&write);
+        if !write.is_certain {
+            return;
+        }
         self.last_write = self.last_write.max(Some(write.sent_at));
         if let Some(target) = write.target
             && (self.written.len() < KEPT_MAX || self.written.contains_key(&target))

@@ -30,6 +30,8 @@ pub(in crate::hold) enum Effect {
     Prelude,
     Read,
     Write(Fingerprint),
+    /// It can't be read for sure. If it fails, it counts as a write. If it succeeds, it repeats only itself.
+    Unknown(Fingerprint),
     /// A write that waits for data. An idle worker always has one without an answer.
     Pop(Fingerprint),
     /// A write that changes nothing if its folder or bucket exists.
@@ -75,7 +77,9 @@ impl Effect {
     /// `Some` for each kind of write.
     pub(in crate::hold) fn fingerprint(self) -> Option<Fingerprint> {
         match self {
-            Effect::Write(own) | Effect::Pop(own) | Effect::NewFolder(own) => Some(own),
+            Effect::Write(own) | Effect::Unknown(own) | Effect::Pop(own) | Effect::NewFolder(own) => {
+                Some(own)
+            }
             Effect::None | Effect::Prelude | Effect::Read => None,
         }
     }
@@ -84,6 +88,7 @@ impl Effect {
     pub(in crate::hold) fn and(self, next: Effect) -> Effect {
         match (self, next) {
             (_, Effect::None) | (Effect::Read, Effect::Prelude) => self,
+            (Effect::Unknown(own), Effect::Write(_)) => Effect::Write(own),
             _ if self.fingerprint().is_some() => self,
             _ => next,
         }

@@ -156,9 +156,13 @@ impl Transaction {
     }
 
     fn keep(&mut self, sent: &Sent) {
-        let kept_max = if self.database.is_some() { 1 } else { KEPT_MAX };
-        if self.uncommitted.len() < kept_max {
-            self.uncommitted.extend(self.write_of(sent));
+        let Some(write) = self.write_of(sent) else {
+            return;
+        };
+        match &mut self.uncommitted[..] {
+            [first] if self.database.is_some() => first.is_certain |= write.is_certain,
+            all if all.len() < KEPT_MAX => self.uncommitted.push(write),
+            _ => {}
         }
     }
 
@@ -172,6 +176,7 @@ impl Transaction {
             fingerprint: Fingerprint::of((fingerprint, &self.database)),
             target: self.database.as_ref().or(request.target.as_ref()).cloned(),
             is_new_folder: matches!(request.effect, Effect::NewFolder(_)),
+            is_certain: !matches!(request.effect, Effect::Unknown(_)),
             sent_at: *at,
         }
     }

@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 use self::answers::Answers;
-use self::commands::{Kind, Note};
+use self::commands::{Commands, Kind, Note};
 use super::login::changes;
-use super::one_way::{Broken, OneWay};
+use super::one_way::{Broken, OneWay, START_BYTES};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
 use super::relay::{Dialect, relay};
 use super::session::Session;
-use super::sql::Prepared;
+use super::sql::{self, Prepared};
 use super::{Port, waits};
 use crate::base::percent;
 use crate::endpoint::Place;
@@ -93,7 +93,9 @@ async fn pass_answers(
 ) -> Result<(), Broken> {
     let len_of = |bytes: &[u8]| Some(HEADER + header(bytes)?.0);
     while let Some(len) = packets
-        .pass_until(len_of, |start| answers.is_for_hold(start, prepared, session))
+        .pass_until(len_of, START_BYTES, |start| {
+            answers.is_for_hold(start, prepared, session)
+        })
         .await?
     {
         if packets.received[HEADER] == OK && packets.fill(len).await? {
@@ -184,16 +186,18 @@ impl Handshake {
     }
 
     async fn pass_commands(&self, commands: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
+        let reader = self.login.as_ref().map(Commands::new).unwrap_or_default();
+        let whole_max = sql::start_max(session.port.is_strict).max(LOGIN_MAX);
         let mut wraps = false;
         while commands.fill(HEADER).await? {
             let (mut len, sequence) = header(&commands.received).expect("the header has come whole");
             // A command has number 0. But the numbers of a long file for `LOAD DATA LOCAL` come back to 0 too.
             let is_command = sequence == 0 && !wraps;
             wraps = sequence == u8::MAX && len > 0;
-            let start = HEADER + if len <= LOGIN_MAX { len } else { 1024 };
+            let start = HEADER + len.min(whole_max);
             if is_command && commands.fill(start).await? {
                 let command = &commands.received[HEADER..start];
-                commands::report(command, len <= LOGIN_MAX, &mut self.prepared.lock(), session);
+                reader.report(command, len <= whole_max, &mut self.prepared.lock(), session);
                 if let Some(payload) = self
                     .change_user(command, session.port)
                     .filter(|_| len <= LOGIN_MAX)

@@ -141,19 +141,20 @@ impl OneWay {
         }
     }
 
-    /// Passes on messages, whose length `len_of` reads from their first bytes. `is_wanted` sees the start of each
-    /// one. If it is true, the message stays at the front, and its length is returned. `None` if the sender ends
+    /// Passes on messages, whose length `len_of` reads from their first bytes. `is_wanted` sees each one, up to
+    /// `start_max` bytes. If it is true, the message stays at the front, and its length is returned. `None` if the sender ends
     /// its side.
     pub(super) async fn pass_until(
         &mut self,
         len_of: impl Fn(&[u8]) -> Option<usize>,
+        start_max: usize,
         mut is_wanted: impl FnMut(&[u8]) -> bool,
     ) -> Result<Option<usize>, Broken> {
         loop {
             let mut end: usize = 0;
             while let Some(bytes) = self.received.get(end..)
                 && let Some(len) = len_of(bytes)
-                && let Some(start) = bytes.get(..len.min(START_BYTES))
+                && let Some(start) = bytes.get(..len.min(start_max))
             {
                 if is_wanted(start) {
                     return self.pass(end).await.map(|()| Some(len));
@@ -216,5 +217,5 @@ impl Health {
 }
 
 pub(super) const BUF_BYTES: usize = 64 * 1024;
-/// The start of a message is so long.
-const START_BYTES: usize = 1024;
+/// So much of a message shows what it is.
+pub(super) const START_BYTES: usize = 1024;

@@ -11,11 +11,11 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use self::batches::Batches;
-use super::one_way::{Broken, OneWay};
+use super::one_way::{Broken, OneWay, START_BYTES};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
 use super::relay::{Dialect, relay};
 use super::session::Session;
-use super::{Port, lib_pq, login};
+use super::{Port, lib_pq, login, sql};
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
 use crate::hold::presented::Presented;
@@ -61,6 +61,7 @@ impl Dialect for Postgres {
     type Note = Own;
 
     async fn requests(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
+        let start_max = sql::start_max(session.port.is_strict);
         let mut batches = Batches::default();
         let mut note = |start: &[u8]| {
             batches.report(start, session);
@@ -71,14 +72,15 @@ impl Dialect for Postgres {
             messages.settle(term);
             let needs_token =
                 |start: &[u8]| term.presented().is_some() && b"QPBEF".contains(&start[0]) || note(start);
-            let (Some(_), Some(presented)) =
-                (messages.pass_until(len_of, needs_token).await?, term.presented())
-            else {
+            let (Some(_), Some(presented)) = (
+                messages.pass_until(len_of, start_max, needs_token).await?,
+                term.presented(),
+            ) else {
                 return Ok(());
             };
             self.set_token(presented, messages, session).await?;
         }
-        messages.pass_until(len_of, note).await.map(drop)
+        messages.pass_until(len_of, start_max, note).await.map(drop)
     }
 
     async fn answers(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
@@ -116,7 +118,10 @@ impl Dialect for Postgres {
             }
             is_kept_back
         };
-        while let Some(len) = messages.pass_until(len_of, &mut is_kept_back).await? {
+        while let Some(len) = messages
+            .pass_until(len_of, START_BYTES, &mut is_kept_back)
+            .await?
+        {
             messages.received.drain(..len.min(messages.received.len()));
         }
         Ok(())

@@ -189,7 +189,7 @@ impl MysqlCommands {
             .get(&id)
             .filter(|prepared| prepared.server_lacks_types)?;
         let execution = self
-            .split(payload, prepared)
+            .split(payload, prepared.parameters)
             .filter(|execution| execution.types.is_none())?;
         let len = Some(len + prepared.types.len()).filter(|len| *len < PAYLOAD_MAX)?;
         let mut longer = packet(
@@ -229,6 +229,13 @@ impl MysqlCommands {
         }
     }
 
+    /// Which parameters of a `COM_STMT_EXECUTE` are null, and the values of the others. This leaves out their types,
+    /// which a client sends only once on each connection.
+    pub fn values<'a>(&self, payload: &'a [u8], parameters: usize) -> Option<[&'a [u8]; 2]> {
+        let execution = self.split(payload, parameters)?;
+        Some([execution.nulls, execution.values])
+    }
+
     /// The number of the statement that a command names. For MariaDB, -1 is the latest one.
     fn statement(&self, payload: &[u8]) -> Option<u32> {
         let id = u32::from_le_bytes(*payload.get(1..)?.first_chunk()?);
@@ -238,7 +245,7 @@ impl MysqlCommands {
     fn note_execution(&mut self, payload: &[u8], is_sent: bool) {
         let id = self.statement(payload).unwrap_or_default();
         let executed = self.prepared.get(&id).filter(|_| payload[0] == COM_STMT_EXECUTE);
-        let types = executed.and_then(|prepared| self.split(payload, prepared)?.types);
+        let types = executed.and_then(|prepared| self.split(payload, prepared.parameters)?.types);
         if let Some(prepared) = self.prepared.get_mut(&id) {
             prepared.has_long_data = payload[0] == COM_STMT_SEND_LONG_DATA;
             if let Some(types) = types {
@@ -255,7 +262,7 @@ impl MysqlCommands {
         let is_read =
             prepared.steps != [Step::Work] && payload[0] == COM_STMT_EXECUTE && !prepared.has_long_data;
         let mut values = Vec::new();
-        if is_read && let Some(execution) = self.split(payload, prepared) {
+        if is_read && let Some(execution) = self.split(payload, prepared.parameters) {
             // The values that can't be read stay unknown.
             let _is_whole = self.read_values(&execution, prepared, &mut values);
         }
@@ -264,11 +271,11 @@ impl MysqlCommands {
         })
     }
 
-    fn split<'a>(&self, payload: &'a [u8], prepared: &Prepared) -> Option<Execution<'a>> {
-        let mut rest = Payload(payload.get(10..).filter(|_| prepared.parameters > 0)?);
+    fn split<'a>(&self, payload: &'a [u8], parameters: usize) -> Option<Execution<'a>> {
+        let mut rest = Payload(payload.get(10..).filter(|_| parameters > 0)?);
         let count = match self.has_attributes {
             true => usize::try_from(rest.varint().ok()?).ok()?,
-            false => prepared.parameters,
+            false => parameters,
         };
         let nulls = rest.take(count.div_ceil(8)).ok()?;
         let flag_at = payload.len() - rest.0.len();

@@ -16,6 +16,7 @@ pub use self::handshake::{Greeting, LoginPacket};
 pub(crate) use self::statements::COM_RESET_CONNECTION;
 pub use self::statements::{MysqlStatements, Reading};
 pub(crate) use self::steps::listed;
+pub(super) use self::steps::{REACH_FURTHER, lexer};
 use super::Malformed;
 
 /// The length of a packet and its sequence number take so many bytes.

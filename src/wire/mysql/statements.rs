@@ -97,7 +97,7 @@ impl MysqlStatements {
     }
 
     /// The SQL in the whole payload of a command that has none of the gate's names among its attributes.
-    pub(super) fn text<'a>(&self, payload: &'a [u8], names: &Names) -> Result<&'a [u8], Malformed> {
+    pub(crate) fn text<'a>(&self, payload: &'a [u8], names: &Names) -> Result<&'a [u8], Malformed> {
         let mut rest = Payload(&payload[1..]);
         self.attributes(payload[0], &mut rest, names)?;
         Ok(rest.0)

@@ -7,7 +7,7 @@ use memchr::memmem;
 
 use super::lexer::{Lexeme, Lexer};
 use crate::wire::outline::outline;
-use crate::wire::sql::{Names, contains};
+use crate::wire::sql::{Names, Syntax, contains};
 use crate::wire::steps::{
     Item, Kind, Listed, Operand, Set, Step, blank_markers, each_statement, eat, eat_alias,
 };
@@ -50,6 +50,17 @@ pub(super) fn outline_of_work(sql: &[u8], lexer: Lexer, more: &Listed) -> String
 /// See [`Listed::of`].
 pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<Listed> {
     Listed::of(texts, || items(Lexer::default()))
+}
+
+/// For a reader that doesn't follow the session's settings.
+pub(in crate::wire) fn lexer(
+    syntax: Syntax,
+    has_ansi_quotes: bool,
+) -> impl FnMut(&mut &[u8]) -> Option<Item> {
+    let mut lexer = Lexer::default();
+    lexer.syntax = syntax;
+    lexer.has_ansi_quotes = has_ansi_quotes;
+    items(lexer)
 }
 
 fn items(mut lexer: Lexer) -> impl FnMut(&mut &[u8]) -> Option<Item> {
@@ -220,7 +231,7 @@ fn reads_settings(mut rest: &[Item]) -> bool {
 }
 
 /// A `SET` with one of these words changes the server, an account or data.
-const REACH_FURTHER: [&str; 7] = [
+pub(in crate::wire) const REACH_FURTHER: [&str; 7] = [
     "global",
     "persist",
     "persist_only",

@@ -344,7 +344,7 @@ fn text_in(piece: &[u8]) -> Option<Range<usize>> {
 }
 
 /// The parameters of a Bind as far as they have come, each with whether it is binary. `body` begins with their formats.
-fn parameters(mut body: &[u8]) -> Vec<(bool, Option<&[u8]>)> {
+pub(super) fn parameters(mut body: &[u8]) -> Vec<(bool, Option<&[u8]>)> {
     let mut all = Vec::new();
     let mut read = || {
         let count = |body: &mut &[u8]| {

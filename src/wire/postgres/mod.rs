@@ -1,6 +1,7 @@
 //! The protocol of PostgreSQL, versions 3.0 to 3.2: the first packet of a connection, and the messages after
 //! it.
 
+mod command;
 mod conversation;
 mod lexer;
 mod messages;
@@ -9,11 +10,13 @@ mod startup;
 mod statements;
 mod steps;
 
+pub(crate) use self::command::Command;
 pub use self::conversation::{PostgresConversation, token_in_query};
 pub(crate) use self::messages::PostgresMessages;
 pub use self::scanner::{Assignment, Value, Way};
 pub use self::startup::{FirstPacket, SSL_REQUEST, Startup, first_packet_len};
 pub use self::statements::{Effect, PostgresStatements, Reading};
+pub(super) use self::steps::lexer;
 pub(crate) use self::steps::listed;
 use super::Malformed;
 use crate::base::Reason;

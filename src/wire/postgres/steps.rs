@@ -48,7 +48,7 @@ pub(crate) fn listed<'a>(texts: impl IntoIterator<Item = &'a str>) -> Option<Lis
     Listed::of(texts, || lexer(Syntax::default()))
 }
 
-fn lexer(syntax: Syntax) -> impl FnMut(&mut &[u8]) -> Option<Item> {
+pub(in crate::wire) fn lexer(syntax: Syntax) -> impl FnMut(&mut &[u8]) -> Option<Item> {
     let (mut lexer, mut is_lost) = (Lexer::default(), false);
     lexer.restart(syntax);
     move |bytes| {

@@ -72,7 +72,7 @@ class Redis:
 class Sql:
     def send(self, *words):
         cursor = self.connection.cursor()
-        cursor.execute(" ".join(words))
+        cursor.execute(" ".join(words).replace("LONG", "x" * 200_000).replace("HUGE", "x" * 2_000_000))
         return cursor
 
     def write(self, name):
@@ -102,7 +102,9 @@ class Postgres(Sql):
 
 class Mysql(Sql):
     def __init__(self, port, user="job"):
-        self.connection = importlib.import_module("pymysql").connect(host="127.0.0.1", port=port, user=user, db="app", autocommit=True)
+        pymysql = importlib.import_module("pymysql")
+        flags = pymysql.constants.CLIENT.MULTI_STATEMENTS
+        self.connection = pymysql.connect(host="127.0.0.1", port=port, user=user, db="app", autocommit=True, client_flag=flags)
 
 
 CLIENTS = {"http": Http, "redis": Redis, "tcp": Redis, "postgres": Postgres, "mysql": Mysql}

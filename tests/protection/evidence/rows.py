@@ -104,6 +104,28 @@ for protocol, (check, write) in COMMANDS.items():
         ("only the check waits for the store", protocol, 76, f"KILL_STORE; {write}; {check}; START_STORE; {check}"),
     ]
 
+# Each text is a write that looks like a read, if its strings are read by the rules of another dialect, or not to its end.
+INSERT = "INSERT INTO t VALUES ('a/#2')"
+HIDDEN = {
+    "dollar quotes": ("postgres", f"SELECT $$it's$$;{INSERT}"),
+    "an escape string": ("postgres", rf"SELECT E'it\'s';{INSERT}"),
+    "a nested comment": ("postgres", f"SELECT 1 /* /* a */ it's */;{INSERT}"),
+    "a backslash": ("mysql", rf"SELECT 'it\'s';{INSERT}"),
+    "a long text": ("postgres mysql", f"SELECT 'LONG';{INSERT}"),
+    "a text that is too long": ("postgres mysql", f"SELECT 'HUGE';{INSERT}"),
+}
+for name, (protocols, text) in HIDDEN.items():
+    COMPARED += [
+        (f"a write behind {name} is lost", protocols, 76, f"{FIRST}; FREEZE_GATE; &send {text}; KILL_GATE"),
+        (f"a write behind {name} is repeated", protocols, 0, f"{FIRST}; FREEZE_GATE; &send {text}; START_GATE; connect; send {text}"),
+    ]
+COMPARED += [
+    ("a read with quotes fails", "postgres", 0, f"{FIRST}; KILL_GATE; send SELECT $$it's;DELETE$$"),
+    ("a read with quotes fails", "mysql", 0, rf"{FIRST}; KILL_GATE; send SELECT 'it\'s (a)'"),
+    ("a long read fails", "postgres mysql", 0, f"{FIRST}; KILL_GATE; send SELECT 'LONG'"),
+    ("a text that is too long repeats no write", "postgres mysql", 76, f"CRASH 50ms; {FIRST}; START_GATE; connect; send SELECT 'HUGE'"),
+]
+
 # The store's contents don't decide here.
 OTHERS = [
     ("a bare connection", ALL, 76, "connect"),
@@ -111,5 +133,6 @@ OTHERS = [
     ("a refused pg_isready", "postgres", 76, f"{IS_READY} -U other"),
     ("only a refused read", KEYED, 76, f"KILL_STORE; {READ}"),
     ("only a wrong login", KEYED, 76, "LOGINS; connect other; read a/0"),
+    ("a function behind a backslash is lost", "mysql", 76, rf"{FIRST}; FREEZE_GATE; &send SELECT 'it\'s', archive(1); KILL_GATE"),
     ("without --strict", READABLE, 0, f"LENIENT; CRASH 50ms; {FIRST}"),
 ]

@@ -164,6 +164,27 @@ fn a_failed_write_is_missing_until_it_is_repeated() {
 }
 
 #[test]
+fn a_statement_that_may_write_is_missing_like_a_write_but_repeats_only_itself() {
+    check(
+        true,
+        &[
+            ("unsure a1; done", "shown"),
+            ("read; done; unsure a1; break", "unknown: SET a1"),
+            ("unsure a1; break; connect; unsure a1; done", "shown"),
+            ("write a1; draining; unsure a2; done", "refuted: SET a1"),
+            (
+                "write a1; draining; connect; login a; done; unsure a2; queued; commit; done",
+                "refuted: SET a1",
+            ),
+            (
+                "write a1; draining; connect; login a; done; unsure a2; queued; write a3; queued; commit; done",
+                "shown",
+            ),
+        ],
+    );
+}
+
+#[test]
 fn a_write_in_a_transaction_counts_at_its_commit() {
     check(
         true,
@@ -429,6 +450,7 @@ fn event(verb: &str, name: &str) -> Option<Event> {
     };
     Some(match verb {
         "write" => Event::Sent(write(name)),
+        "unsure" => with(Effect::Unknown(Fingerprint::of(name))),
         "pop" => with(Effect::Pop(Fingerprint::of(name))),
         "folder" => with(Effect::NewFolder(Fingerprint::of(name))),
         "read" => Event::Sent(read()),

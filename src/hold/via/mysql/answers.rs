@@ -47,29 +47,34 @@ impl Answers {
 
     /// Takes the start of a packet that is no refusal.
     pub(super) fn follow(&mut self, start: &[u8], prepared: &Mutex<Prepared>, session: &Session<'_, Note>) {
-        let note = session.first_note(|note| *note);
-        if note.is_some_and(|note| note.kind == Kind::Login) {
+        let note = session.first_note(|note| (note.kind, note.awaited, note.prepares.take()));
+        let Some((kind, awaited, prepares)) = note else {
+            return self.receive(start);
+        };
+        if kind == Kind::Login {
             return follow_login(start, session);
         }
-        let is_first = note.is_some() && !std::mem::replace(&mut self.has_begun, true);
-        if let Some(note) = note.filter(|_| is_first) {
-            self.conversation.await_answer(note.awaited);
+        let is_first = !std::mem::replace(&mut self.has_begun, true);
+        if is_first {
+            self.conversation.await_answer(awaited);
         }
         let is_error = self.conversation.is_error(start);
-        self.is_lost |= self.conversation.receive_packet(start).is_err();
-        let Some(note) = note.filter(|_| !self.is_lost) else {
+        self.receive(start);
+        if self.is_lost {
             return;
-        };
-        if let (true, Kind::Prepare(effect), Some((number, _))) =
-            (is_first, note.kind, self.conversation.prepared())
-        {
-            prepared.lock().prepare(&number.to_le_bytes(), effect);
+        }
+        if let Some((statement, (number, _))) = prepares.zip(self.conversation.prepared()) {
+            prepared.lock().keep(&number.to_le_bytes(), statement);
         }
         if self.conversation.activity() == Activity::Idle {
-            self.finish(note.kind, is_error, session);
+            self.finish(kind, is_error, session);
         } else if is_first {
             session.report(Event::AnswerBegan);
         }
+    }
+
+    fn receive(&mut self, start: &[u8]) {
+        self.is_lost |= self.conversation.receive_packet(start).is_err();
     }
 
     fn finish(&mut self, kind: Kind, is_error: bool, session: &Session<'_, Note>) {

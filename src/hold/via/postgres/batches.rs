@@ -3,14 +3,15 @@
 use super::Own;
 use crate::hold::verdict::{Effect, Event, Fingerprint, Request};
 use crate::hold::via::session::Session;
-use crate::hold::via::sql::{self, Prepared, statement};
-use crate::wire::postgres::HEADER;
+use crate::hold::via::sql::{Prepared, Statement, VALUES_BYTES_MAX};
+use crate::wire::intent::Sql;
+use crate::wire::postgres::Command;
 
 #[derive(Default)]
 pub(super) struct Batches {
     /// The last request has no Sync yet.
     is_open: bool,
-    /// It is named after a `BEGIN`.
+    /// So far, that request only begins a transaction.
     is_begin: bool,
     prepared: Prepared,
 }
@@ -18,53 +19,54 @@ pub(super) struct Batches {
 impl Batches {
     /// Takes the start of a message.
     pub(super) fn report(&mut self, start: &[u8], session: &Session<'_, Own>) {
-        let kind = start[0];
-        let effect = match session.port.is_strict {
-            true => effect_of(start, &mut self.prepared),
-            false => Effect::None,
+        let read = |text| Statement::read(Sql::of_postgres(text), session.port.is_strict);
+        let (part, needs_sync) = match Command::read(start) {
+            Command::Query(text) => (read(text).run(), false),
+            Command::Parse { name, text } => {
+                let statement = read(text);
+                let request = statement.prepare();
+                self.prepared.keep(name, statement);
+                (request, true)
+            }
+            Command::Bind { name, values } => (self.prepared.run(name, &start_of(&values)), true),
+            Command::FunctionCall => {
+                let effect = Effect::Write(Fingerprint::of_start(start));
+                (
+                    Request::new("a function call".into(), true).with(effect, None),
+                    false,
+                )
+            }
+            Command::Sync => return self.is_open = false,
+            Command::Terminate => return session.report(Event::Goodbye),
+            Command::Other => return,
         };
-        match statement_in(start) {
-            Some(what) if !self.is_open => {
-                self.is_begin = what == "BEGIN";
-                session.expect(Request::new(what, true).with(effect, None), None);
-            }
-            // Drivers send the start of a transaction together with its first statement.
-            Some(what) if self.is_begin && kind == b'P' => {
-                self.is_begin = what == "BEGIN";
-                session.report(Event::Extended {
-                    what: Some(what),
-                    effect,
-                });
-            }
-            Some(_) => session.report(Event::Extended { what: None, effect }),
-            None if kind == b'X' => session.report(Event::Goodbye),
-            None => {}
+        self.add(part, session);
+        self.is_open = needs_sync;
+    }
+
+    /// Drivers send the start of a transaction together with its first statement, which is the better name.
+    fn add(&mut self, part: Request, session: &Session<'_, Own>) {
+        let names_it = !self.is_open || self.is_begin;
+        self.is_begin = names_it && part.what == "BEGIN";
+        if self.is_open {
+            let what = names_it.then_some(part.what);
+            session.report(Event::Extended {
+                what,
+                effect: part.effect,
+            });
+        } else {
+            session.expect(part, None);
         }
-        self.is_open = matches!(kind, b'P' | b'B') || self.is_open && !b"SQF".contains(&kind);
     }
 }
 
-fn effect_of(start: &[u8], prepared: &mut Prepared) -> Effect {
-    let body = &start[HEADER..];
-    let mut texts = body.splitn(3, |byte| *byte == 0);
-    let first = texts.next().unwrap_or_default();
-    match (start[0], texts.next(), texts.next()) {
-        (b'Q', end, _) => sql::effect(first, end.is_some()),
-        (b'P', Some(text), types) => prepared.prepare(first, sql::effect(text, types.is_some())),
-        (b'B', Some(name), Some(values)) => prepared.run(name, values),
-        (b'F', ..) => Effect::Write(Fingerprint::of(body)),
-        _ => Effect::None,
-    }
-}
-
-/// What the client's message runs.
-fn statement_in(start: &[u8]) -> Option<String> {
-    let body = &start[HEADER..];
-    match start[0] {
-        b'Q' => Some(statement(body)),
-        b'P' => body.splitn(2, |byte| *byte == 0).nth(1).map(statement),
-        b'B' => Some("a prepared statement".into()),
-        b'F' => Some("a function call".into()),
-        _ => None,
-    }
+/// Only the values count, because a driver asks for other formats of the result on a new connection.
+fn start_of(values: &[Option<&[u8]>]) -> Vec<u8> {
+    let with_length = values.iter().flat_map(|value| {
+        let len = value.map_or(u32::MAX, |value| value.len() as u32);
+        len.to_be_bytes()
+            .into_iter()
+            .chain(value.unwrap_or_default().iter().copied())
+    });
+    with_length.take(VALUES_BYTES_MAX).collect()
 }

@@ -1,0 +1,324 @@
+//! Tells from the words of SQL whether it writes. Only the exit code of `hold --strict` depends on that, never a
+//! fence. What isn't known to be harmless is a write, and what can't be read for sure may be one.
+
+use memchr::memmem;
+
+use super::sql::{Encoding, Syntax};
+use super::steps::{Item, Kind};
+use super::{mysql, postgres};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Dialect {
+    Postgres,
+    Mysql,
+}
+
+/// One or more statements.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sql<'t> {
+    pub(crate) dialect: Dialect,
+    pub(crate) text: &'t [u8],
+    /// Otherwise the text is only their start.
+    pub(crate) is_whole: bool,
+}
+
+/// What a text does. Of several statements, the greatest counts.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(crate) enum Intent {
+    /// It is empty, or only ends something, as `COMMIT` does.
+    Nothing,
+    /// It only prepares later statements, as `BEGIN` and `SET` do.
+    Setup,
+    Read,
+    Unknown,
+    Write,
+}
+
+/// The settings of a session that decide where a string ends.
+#[derive(Clone, Copy)]
+struct Settings {
+    syntax: Syntax,
+    has_ansi_quotes: bool,
+}
+
+/// A text, as a server with certain settings reads it.
+struct Reading {
+    /// Of the statements that have come to their end.
+    intent: Intent,
+    /// The lexemes of a last statement that has no end, because the text stops in it.
+    unfinished: Option<Vec<Item>>,
+}
+
+impl<'t> Sql<'t> {
+    /// The text at the start of these bytes of a PostgreSQL message.
+    pub(crate) fn of_postgres(bytes: &'t [u8]) -> Sql<'t> {
+        let end = memchr::memchr(0, bytes);
+        Sql {
+            dialect: Dialect::Postgres,
+            text: &bytes[..end.unwrap_or(bytes.len())],
+            is_whole: end.is_some(),
+        }
+    }
+
+    pub(crate) fn intent(self) -> Intent {
+        let usual = self.read(self.dialect.usual_settings());
+        let intent = match usual.unfinished {
+            Some(items) => usual.intent.max(of_statement(&items)).max(Intent::Unknown),
+            None => usual.intent,
+        };
+        match intent < Intent::Unknown
+            && (self.has_conditional_comment() || self.writes_with_other_settings())
+        {
+            true => Intent::Unknown,
+            false => intent,
+        }
+    }
+
+    /// The first keyword in capitals, as `INSERT`. The rest may be secret.
+    pub(crate) fn verb(self) -> Option<String> {
+        let first = self
+            .lexemes(self.dialect.usual_settings())
+            .find(|item| !item.is("("))?;
+        let is_keyword =
+            (2..=12).contains(&first.text.len()) && first.text.iter().all(u8::is_ascii_alphabetic);
+        (first.kind == Kind::Word && is_keyword)
+            .then(|| String::from_utf8_lossy(&first.text).to_ascii_uppercase())
+    }
+
+    /// The number of MySQL's `?`.
+    pub(crate) fn parameters(self) -> usize {
+        let all = self.lexemes(self.dialect.usual_settings());
+        all.filter(|item| item.kind == Kind::Parameter).count()
+    }
+
+    /// A session can change its settings at any time, and the server doesn't announce all of them. So each is tried.
+    /// A statement without an end doesn't count here, because the server would refuse it.
+    fn writes_with_other_settings(self) -> bool {
+        let has = |sign| memchr::memchr(sign, self.text).is_some();
+        // In some encodings, the second byte of a character can look like one of these two.
+        let depends_on_settings = has(b'\\') || has(b'`') && !self.text.is_ascii();
+        depends_on_settings && Settings::all().any(|settings| self.read(settings).intent >= Intent::Unknown)
+    }
+
+    /// Whether it has a comment that only some servers run, as `/*!80000 … */` or MariaDB's `/*M! … */`.
+    fn has_conditional_comment(self) -> bool {
+        let is_for_some = |at: usize| {
+            let version = &self.text[at + "/*!".len()..];
+            let digits = &version[..version.iter().take_while(|byte| byte.is_ascii_digit()).count()];
+            !digits.is_empty() && (digits.len() != MYSQL_5_7.len() || digits >= MYSQL_5_7)
+        };
+        self.dialect == Dialect::Mysql
+            && (memmem::find(self.text, b"/*M!").is_some()
+                || memmem::find_iter(self.text, b"/*!").any(is_for_some))
+    }
+
+    fn read(self, settings: Settings) -> Reading {
+        let mut lexer = self.dialect.lexer(settings);
+        let mut text = self.text.strip_suffix(b"\0").unwrap_or(self.text);
+        let mut end: &[u8] = if self.is_whole { END } else { b"" };
+        let mut intent = Intent::Nothing;
+        let mut items = Vec::new();
+        while let Some(item) = lexer(&mut text).or_else(|| lexer(&mut end)) {
+            if item.is(";") {
+                intent = intent.max(of_statement(&items));
+                if self.is_whole && end.is_empty() {
+                    return Reading {
+                        intent,
+                        unfinished: None,
+                    };
+                }
+                items.clear();
+            } else if self.dialect == Dialect::Mysql && item.is("[") {
+                // With MariaDB's `sql_mode=MSSQL`, it begins a name.
+                break;
+            } else if items.is_empty() && item.is_any(&COMMON_WRITES) {
+                // These can be long, and the rest changes nothing.
+                return Reading {
+                    intent: Intent::Write,
+                    unfinished: None,
+                };
+            } else {
+                items.push(item);
+            }
+        }
+        Reading {
+            intent,
+            unfinished: Some(items),
+        }
+    }
+
+    fn lexemes(self, settings: Settings) -> impl Iterator<Item = Item> {
+        let mut lexer = self.dialect.lexer(settings);
+        let mut text = self.text;
+        let mut end = END;
+        std::iter::from_fn(move || lexer(&mut text).or_else(|| lexer(&mut end)))
+    }
+}
+
+/// Takes bytes up to the end of its next lexeme.
+type Lexer = Box<dyn FnMut(&mut &[u8]) -> Option<Item>>;
+
+impl Dialect {
+    fn usual_settings(self) -> Settings {
+        Settings {
+            syntax: Syntax {
+                has_escapes: self == Dialect::Mysql,
+                encoding: Encoding::Ascii,
+            },
+            has_ansi_quotes: false,
+        }
+    }
+
+    fn lexer(self, settings: Settings) -> Lexer {
+        match self {
+            Dialect::Postgres => Box::new(postgres::lexer(settings.syntax)),
+            Dialect::Mysql => Box::new(mysql::lexer(settings.syntax, settings.has_ansi_quotes)),
+        }
+    }
+}
+
+impl Settings {
+    fn all() -> impl Iterator<Item = Settings> {
+        let encodings = [Encoding::Ascii, Encoding::Pairs, Encoding::ShiftJis].into_iter();
+        // Without escapes, it doesn't matter whether double quotes hold a name.
+        encodings.flat_map(|encoding| {
+            [(false, false), (true, false), (true, true)].map(|(has_escapes, has_ansi_quotes)| Settings {
+                syntax: Syntax {
+                    has_escapes,
+                    encoding,
+                },
+                has_ansi_quotes,
+            })
+        })
+    }
+}
+
+fn of_statement(items: &[Item]) -> Intent {
+    let Some(start) = items.iter().position(|item| !item.is("(")) else {
+        return Intent::Nothing;
+    };
+    let items = &items[start..];
+    let has = |words: &[&str]| items.iter().any(|item| item.is_any(words));
+    let harmless = |intent| if may_write(items) { Intent::Unknown } else { intent };
+    match &items[0].text[..] {
+        _ if items[0].kind != Kind::Word => Intent::Write,
+        b"commit" | b"rollback" if has(&["prepared"]) => Intent::Write,
+        b"begin" if has(&["atomic"]) => Intent::Write,
+        b"set" if sets_more_than_the_session(items) => Intent::Write,
+        b"reset" | b"start" if items.get(1).is_some_and(|next| next.is_any(&OF_THE_SERVER)) => {
+            Intent::Unknown
+        }
+        b"commit" | b"end" | b"rollback" | b"abort" | b"release" | b"deallocate" | b"discard" | b"close"
+        | b"reset" | b"unlock" | b"unlisten" => Intent::Nothing,
+        b"savepoint" | b"lock" | b"prepare" => Intent::Setup,
+        b"begin" | b"start" | b"set" | b"use" => harmless(Intent::Setup),
+        b"show" | b"describe" | b"desc" | b"fetch" | b"listen" => harmless(Intent::Read),
+        b"copy" if copies_out(items) => Intent::Read,
+        // It runs its statement.
+        b"explain" if has(&["analyze", "analyse"]) && has(&["execute", "create", "refresh"]) => Intent::Write,
+        b"select" | b"values" | b"table" | b"with" | b"explain" | b"declare" if !may_write(items) => {
+            Intent::Read
+        }
+        _ => Intent::Write,
+    }
+}
+
+/// Whether a `SET` changes the server or an account, or runs another statement.
+fn sets_more_than_the_session(items: &[Item]) -> bool {
+    let outer: Vec<&Item> = with_depths(items)
+        .filter_map(|(depth, item)| (depth == 0).then_some(item))
+        .collect();
+    outer[1..].split(|item| item.is(",")).any(|assignment| {
+        let target = assignment.iter().find(|item| !item.is("@"));
+        target.is_some_and(|word| word.is_any(&mysql::REACH_FURTHER))
+    })
+}
+
+/// Whether a `COPY` only sends a table, or the result of a harmless query, to the client.
+fn copies_out(items: &[Item]) -> bool {
+    let mut outer = with_depths(items).enumerate();
+    let Some((to, _)) = outer.find(|(_, (depth, item))| *depth == 0 && item.is("to")) else {
+        return false;
+    };
+    let has_query = items[1].is("(");
+    items.get(to + 1).is_some_and(|item| item.is("stdout")) && !(has_query && may_write(&items[1..to]))
+}
+
+/// Each lexeme with the number of brackets around it.
+fn with_depths(items: &[Item]) -> impl Iterator<Item = (usize, &Item)> {
+    items.iter().scan(0_usize, |depth, item| {
+        *depth += usize::from(item.is("("));
+        let own = *depth;
+        *depth = depth.saturating_sub(item.is(")").into());
+        Some((own, item))
+    })
+}
+
+/// Whether a query has a part that writes, or calls a function that isn't known to be harmless.
+fn may_write(items: &[Item]) -> bool {
+    (1..=items.len()).any(|len| match &items[..len] {
+        [.., before, word] if word.is_any(&["into", "update", "delete"]) => !before.is_any(&["for", "key"]),
+        [.., dot, name] if dot.is(".") && name.is("nextval") => true,
+        [.., item] if is_joined_into(item) => true,
+        [.., next, value, word] if word.is("for") => next.is("next") && value.is("value"),
+        [.., schema, dot, name, bracket] if bracket.is("(") && dot.is(".") => {
+            !schema.is("pg_catalog") || is_unknown_function(name)
+        }
+        [.., name, bracket] if bracket.is("(") => is_unknown_function(name),
+        _ => false,
+    })
+}
+
+/// A server takes `1.5INTO` and MySQL's `\NINTO` for two lexemes, but the lexers don't.
+fn is_joined_into(item: &Item) -> bool {
+    let has_value = item.is("ninto") || item.text.first().is_some_and(u8::is_ascii_digit);
+    matches!(item.kind, Kind::Word | Kind::Number)
+        && has_value
+        && item.text.to_ascii_lowercase().ends_with(b"into")
+}
+
+/// `name` stands before a bracket.
+fn is_unknown_function(name: &Item) -> bool {
+    let begins = |start: &&str| name.text.starts_with(start.as_bytes());
+    match name.kind {
+        Kind::Word if begins(&"pg_") => PG_WRITES.iter().any(begins),
+        Kind::Word => !BEFORE_BRACKET.split(' ').any(|known| name.is(known)),
+        Kind::Name | Kind::Text | Kind::Odd => true,
+        Kind::Sign | Kind::Number | Kind::Parameter | Kind::Variable | Kind::LongText => false,
+    }
+}
+
+/// It ends each lexeme, comment to the line's end, and statement.
+const END: &[u8] = b"\n;";
+/// Each server runs a comment with a lower version. MariaDB skips those from here to 99999.
+const MYSQL_5_7: &[u8] = b"50700";
+const COMMON_WRITES: [&str; 5] = ["insert", "update", "delete", "replace", "merge"];
+/// With these, MySQL's `RESET` and `START` are about replication or stored settings.
+const OF_THE_SERVER: [&str; 6] = [
+    "master",
+    "binary",
+    "persist",
+    "replica",
+    "slave",
+    "group_replication",
+];
+/// Keywords, and common functions that change no data.
+const BEFORE_BRACKET: &str = "select from join on using where and or not in any all exists as by over filter union values \
+    when then else distinct explain cast char varchar numeric decimal array count sum min max avg coalesce nullif lower upper \
+    length concat round extract now version database user current_schema current_database current_setting set_config \
+    string_agg array_agg group_concat generate_series last_insert_id connection_id sleep";
+/// The starts of PostgreSQL's own functions that send a message or change something durable.
+const PG_WRITES: [&str; 9] = [
+    "pg_notify",
+    "pg_logical_",
+    "pg_replication_",
+    "pg_create_",
+    "pg_copy_",
+    "pg_drop_",
+    "pg_import_",
+    "pg_restore_",
+    "pg_file_",
+];
+
+#[cfg(test)]
+mod tests;
