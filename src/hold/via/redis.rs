@@ -12,6 +12,7 @@ mod words;
 
 use self::commands::{Commands, Note, describe};
 use self::replies::Reader;
+use self::words::Command;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::{Link, NotOpened, connect};
 use super::relay::{Dialect, relay};
@@ -19,6 +20,7 @@ use super::session::Session;
 use super::{Port, Purpose, TLS_HANDSHAKE};
 use crate::hold::verdict::{Failure, Outcome, Request};
 use crate::wire::resp::{Read, Requests};
+use crate::wire::steps::WHOLE_MAX;
 
 struct Redis;
 
@@ -55,8 +57,7 @@ fn report_unsent(mut bytes: &[u8], port: &Port, failure: Failure) {
     let mut commands = Commands::default();
     let mut unsent = vec![Request::prelude("a connection")];
     while let Ok(Read::Command(len)) = requests.read(bytes) {
-        let words: Vec<&[u8]> = requests.words(bytes).collect();
-        let forwarded = commands.forward(&words, true, &bytes[..len], &mut Vec::new());
+        let forwarded = commands.forward(&Command::found(&requests, bytes, len), &mut Vec::new());
         unsent.extend(forwarded.map(|(request, _)| request));
         bytes = &bytes[len..];
     }
@@ -157,7 +158,7 @@ fn take(
             return Ok(len);
         }
         // A large command is forwarded in parts, so that it needs no large buffer.
-        Ok(Read::More) if received.len() > BUF_BYTES && requests.known().is_some() => {
+        Ok(Read::More) if received.len() > kept_max(requests, received) && requests.known().is_some() => {
             requests.pass(received).ok().map(|passed| passed.len)
         }
         Ok(Read::More) => return Ok(Some(0)),
@@ -166,20 +167,32 @@ fn take(
     let Some(len) = len else {
         return Ok(None);
     };
-    let words: Vec<&[u8]> = requests.words(received).collect();
+    let command = Command::found(requests, received, len);
     if let Some(presented) = session
         .port
         .term
         .presented()
-        .filter(|_| commands.lacks_token(&words))
+        .filter(|_| commands.lacks_token(&command.words))
     {
         if commands.is_in_transaction() {
             return Err(session.outdated("it is in a transaction"));
         }
         commands.present(presented, out);
     }
-    if let Some((request, note)) = commands.forward(&words, !requests.is_passing(), &received[..len], out) {
+    if let Some((request, note)) = commands.forward(&command, out) {
         session.expect(request, note);
     }
     Ok(Some(len))
+}
+
+/// How much of a command is kept before its start is forwarded. A script must be whole, because its hash names it.
+fn kept_max(requests: &Requests, received: &[u8]) -> usize {
+    let is_eval = requests
+        .word(received, 0)
+        .is_some_and(|name| name.eq_ignore_ascii_case(b"EVAL"));
+    match requests.word(received, 1) {
+        _ if !is_eval => BUF_BYTES,
+        Some(script) => script.len() + BUF_BYTES,
+        None => WHOLE_MAX,
+    }
 }

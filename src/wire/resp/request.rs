@@ -203,6 +203,16 @@ impl Requests {
         self.words.get(index).map(|place| &text[place.clone()])
     }
 
+    /// All that has come behind one of [`Requests::words`], in a command that has `len` bytes so far.
+    pub(crate) fn behind<'b>(&'b self, buf: &'b [u8], len: usize, index: usize) -> Option<&'b [u8]> {
+        let text = if self.is_line() {
+            &self.typed[..]
+        } else {
+            &buf[..len]
+        };
+        text.get(self.words.get(index)?.end..)
+    }
+
     /// Whether the command that was read last is a line. The backend gets such a command as an array.
     #[must_use]
     pub fn is_line(&self) -> bool {

@@ -4,6 +4,7 @@ Arguments: the protocol, and the store's port, which it uses unless `STORE` has 
 """
 
 import base64
+import hashlib
 import importlib
 import os
 import socket
@@ -55,6 +56,12 @@ class Redis:
 
     def read(self, name):
         return {b":0\r\n": False, b":1\r\n": True}[self.send("EXISTS", name.replace("/", ":"))]
+
+    def script(self, command, size, name):
+        """Writes with `EVAL` or `EVALSHA`. The script has about so many bytes."""
+        script = "redis.call('SET', KEYS[1], 1) --".ljust(int(size), "-")
+        words = [command, script if command == "EVAL" else hashlib.sha1(script.encode()).hexdigest(), "1", name.replace("/", ":")]
+        self.send(f"*{len(words)}" + "".join(f"\r\n${len(word)}\r\n{word}" for word in words))
 
     def err(self):
         self.send("INCRBY", "a:n", "word")

@@ -116,7 +116,7 @@ HIDDEN = {
 }
 for name, (protocols, text) in HIDDEN.items():
     COMPARED += [
-        (f"a write behind {name} is lost", protocols, 76, f"{FIRST}; FREEZE_GATE; &send {text}; KILL_GATE"),
+        (f"a write behind {name} is lost", protocols, 76, f"{FIRST}; FREEZE_STORE; &send {text}; KILL_STORE"),
         (f"a write behind {name} is repeated", protocols, 0, f"{FIRST}; FREEZE_GATE; &send {text}; START_GATE; connect; send {text}"),
     ]
 COMPARED += [
@@ -126,6 +126,16 @@ COMPARED += [
     ("a text that is too long repeats no write", "postgres mysql", 76, f"CRASH 50ms; {FIRST}; START_GATE; connect; send SELECT 'HUGE'"),
 ]
 
+LOST_SCRIPT = f"{FIRST}; FREEZE_GATE; &script EVALSHA 50 a/#2; START_GATE; connect"
+COMPARED += [
+    ("EVAL repeats a lost EVALSHA", "redis", 0, f"{LOST_SCRIPT}; script EVAL 50 a/#2"),
+    ("EVAL repeats a lost EVALSHA of a long script", "redis", 0, f"{LOST_SCRIPT}; script EVAL 50 a/#2".replace("50", "300000")),
+    ("EVAL repeats a reset EVALSHA without --strict", "redis", 0, f"LENIENT; {LOST_SCRIPT}; script EVAL 50 a/#2"),
+    ("EVALSHA repeats a lost EVAL", "redis", 0, f"{FIRST}; script EVAL 60 a/#2; FREEZE_GATE; &script EVAL 60 a/#3; START_GATE; connect; script EVALSHA 60 a/#3"),
+    ("EVAL with another key repeats nothing", "redis", 76, f"{LOST_SCRIPT}; script EVAL 50 a/#3"),
+    ("an EVALSHA that Redis doesn't know repeats nothing", "redis", 76, f"{LOST_SCRIPT}; script EVALSHA 50 a/#2".replace("50", "70")),
+]
+
 # The store's contents don't decide here.
 OTHERS = [
     ("a bare connection", ALL, 76, "connect"),
@@ -133,6 +143,7 @@ OTHERS = [
     ("a refused pg_isready", "postgres", 76, f"{IS_READY} -U other"),
     ("only a refused read", KEYED, 76, f"KILL_STORE; {READ}"),
     ("only a wrong login", KEYED, 76, "LOGINS; connect other; read a/0"),
-    ("a function behind a backslash is lost", "mysql", 76, rf"{FIRST}; FREEZE_GATE; &send SELECT 'it\'s', archive(1); KILL_GATE"),
+    ("a function behind a backslash is lost", "mysql", 76, rf"{FIRST}; FREEZE_STORE; &send SELECT 'it\'s', archive(1); KILL_STORE"),
+    ("another script repeats nothing", "redis", 76, f"{LOST_SCRIPT}; script EVAL 80 a/#2"),
     ("without --strict", READABLE, 0, f"LENIENT; CRASH 50ms; {FIRST}"),
 ]

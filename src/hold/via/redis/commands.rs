@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::LazyLock;
 
 use super::effect::effect;
-use super::words::{key_of, upper};
+use super::words::{Command, key_of, upper};
 use crate::hold::presented::Presented;
 use crate::hold::verdict::{Request, Target};
 use crate::wire::resp::addresses::Listing;
@@ -87,16 +87,12 @@ impl Commands {
 
     /// Appends what the gate gets for a command, or for the start of one. Returns the request if a reply will
     /// come.
-    pub(super) fn forward(
-        &mut self,
-        words: &[&[u8]],
-        is_whole: bool,
-        mut bytes: &[u8],
-        out: &mut Vec<u8>,
-    ) -> Option<(Request, Note)> {
+    pub(super) fn forward(&mut self, command: &Command<'_>, out: &mut Vec<u8>) -> Option<(Request, Note)> {
+        let Command { words, is_whole, .. } = command;
+        let mut bytes = command.bytes;
         let name = upper(words, 0);
         let second = upper(words, 1);
-        if (&*name, &*second, words.len(), is_whole) == ("CLIENT", "REPLY", 3, true) {
+        if (&*name, &*second, words.len(), *is_whole) == ("CLIENT", "REPLY", 3, true) {
             match &*upper(words, 2) {
                 // In a transaction, each form gets the same error.
                 _ if self.is_in_transaction => bytes = b"CLIENT REPLY ON\r\n",
@@ -113,7 +109,7 @@ impl Commands {
             out.extend_from_slice(bytes);
             return None;
         }
-        let (request, note) = self.request(&name, words, bytes);
+        let (request, note) = self.request(&name, command);
         // The gate treats a wrong token more strictly if it knows that the client doesn't see the error.
         let has_token = name == "FENCE" || (&*name, &*second) == ("CLIENT", "SETNAME");
         let is_silent = has_token && note.is_muted && !self.is_in_transaction;
@@ -121,16 +117,17 @@ impl Commands {
             out.extend_from_slice(SKIP.as_bytes());
         }
         out.extend_from_slice(bytes);
-        if note.kind == Kind::Reset && is_whole {
+        if note.kind == Kind::Reset && *is_whole {
             out.extend_from_slice(self.fence.as_bytes());
         }
         (!is_silent).then_some((request, note))
     }
 
-    fn request(&mut self, name: &str, words: &[&[u8]], bytes: &[u8]) -> (Request, Note) {
+    fn request(&mut self, name: &str, command: &Command<'_>) -> (Request, Note) {
+        let words = &command.words;
         let kind = Listing::of(words).map_or_else(|| kind(name, words.len()), Kind::Listing);
         let (mut what, mut is_write) = describe(words);
-        let (effect, mut target) = effect(name, words, bytes, is_write);
+        let (effect, mut target) = effect(name, command, is_write);
         let is_skipped = std::mem::take(&mut self.skips_next);
         if kind == Kind::Reset {
             self.replies_off = false;
@@ -179,8 +176,11 @@ fn kind(name: &str, words: usize) -> Kind {
 
 /// The command's name with its first key, and whether it may be a write. No value is shown.
 pub(super) fn describe(words: &[&[u8]]) -> (String, bool) {
-    let name = upper(words, 0);
-
+    let mut name = upper(words, 0);
+    // A write that was reset counts as repeated by one with the same name.
+    if name == "EVALSHA" {
+        name = "EVAL".into();
+    }
     let is_write =
         !name.is_empty() && !name.ends_with("_RO") && !READS.contains(&*name) && Listing::of(words).is_none();
     let what = match key_of(&name, words).filter(|_| is_write) {

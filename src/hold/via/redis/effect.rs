@@ -1,16 +1,19 @@
 //! What a command of Redis means for `--strict`.
 
-use super::words::{key_of, upper};
+use sha1::{Digest, Sha1};
+
+use super::words::{Command, key_of, upper};
 use crate::hold::verdict::{Effect, Fingerprint, Target};
 
 /// The effect of a command and its first key. `may_write` is false for the commands that are known to change no key.
-pub(super) fn effect(name: &str, words: &[&[u8]], bytes: &[u8], may_write: bool) -> (Effect, Option<Target>) {
+pub(super) fn effect(name: &str, command: &Command<'_>, may_write: bool) -> (Effect, Option<Target>) {
+    let words = &command.words;
     let has = |wanted: &str| {
         words
             .iter()
             .any(|word| word.eq_ignore_ascii_case(wanted.as_bytes()))
     };
-    let fingerprint = || Fingerprint::of_start(bytes);
+    let fingerprint = || fingerprint(name, command);
     let key = || Some(Target::named(key_of(name, words).unwrap_or(name.as_bytes())));
     match name {
         "" | "QUIT" | "RESET" | "FENCE" | "EXEC" | "DISCARD" | "UNWATCH" | "COMMAND" => (Effect::None, None),
@@ -41,4 +44,17 @@ pub(super) fn effect(name: &str, words: &[&[u8]], bytes: &[u8], may_write: bool)
         _ if may_write => (Effect::Write(fingerprint()), key()),
         _ => (Effect::Read, key()),
     }
+}
+
+/// A client repeats an `EVALSHA` as `EVAL` if the server may have lost the script, and the other way round.
+fn fingerprint(name: &str, command: &Command<'_>) -> Fingerprint {
+    let hash: Vec<u8> = match (name, command.words.get(1)) {
+        ("EVAL", Some(script)) => Sha1::digest(script)
+            .iter()
+            .flat_map(|byte| format!("{byte:02x}").into_bytes())
+            .collect(),
+        ("EVALSHA", Some(hash)) => hash.to_ascii_lowercase(),
+        _ => return Fingerprint::of_start(command.bytes),
+    };
+    Fingerprint::of((hash, Fingerprint::of_start(command.arguments)))
 }

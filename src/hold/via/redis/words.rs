@@ -1,5 +1,28 @@
 //! Reads single words of a command.
 
+use crate::wire::resp::Requests;
+
+/// A command, or the start of a large one.
+pub(super) struct Command<'c> {
+    pub(super) words: Vec<&'c [u8]>,
+    pub(super) bytes: &'c [u8],
+    pub(super) is_whole: bool,
+    /// In a call of a script, all that follows the script or its hash.
+    pub(super) arguments: &'c [u8],
+}
+
+impl<'c> Command<'c> {
+    /// `requests` has just found it in the first `len` bytes of `received`.
+    pub(super) fn found(requests: &'c Requests, received: &'c [u8], len: usize) -> Command<'c> {
+        Command {
+            words: requests.words(received).collect(),
+            bytes: &received[..len],
+            is_whole: !requests.is_passing(),
+            arguments: requests.behind(received, len, 1).unwrap_or_default(),
+        }
+    }
+}
+
 /// The command's first key.
 pub(super) fn key_of<'w>(name: &str, words: &[&'w [u8]]) -> Option<&'w [u8]> {
     let key_at = match name {
