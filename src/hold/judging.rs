@@ -15,8 +15,8 @@ use crate::endpoint::Endpoint;
 pub(super) async fn judge(outcome: Result<u8, Stop>, ports: &Ports, plan: &Plan<'_>) -> Result<u8, Stop> {
     let code = outcome?;
     let mut review = ports.review();
-    for doubt in review.doubts(code == 0) {
-        say!("warning: {doubt}");
+    for warning in review.warnings(code == 0) {
+        say!("{warning}");
     }
     if code != 0 {
         return Ok(code);

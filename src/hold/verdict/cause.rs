@@ -177,6 +177,10 @@ impl Warning {
         Warning::new(format!("{what} has failed: {why}"), "")
     }
 
+    pub(super) fn refused_login(detail: &str) -> Warning {
+        Warning::new("the gate has refused a login", format!(": {}", printable(detail)))
+    }
+
     pub(super) fn broken_connection() -> Warning {
         Warning::new(
             "the gate broke a connection",

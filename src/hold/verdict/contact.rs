@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use super::cause::{Gap, Rejection, RejectionKind, Warning};
 use super::event::{NodeEvent, Outcome, Refused};
 use super::evidence::KEPT_MAX;
+use super::logins::Logins;
 use super::request::{Request, Sent};
 use crate::base::{Moment, Reason};
 use crate::hold::printable::printable;
@@ -26,6 +27,7 @@ pub(in crate::hold) struct Contact {
     /// A caught session that has failed, unless a later one could begin.
     unopened: Option<Rejection>,
     has_opened: bool,
+    pub(super) logins: Logins,
 }
 
 /// Decides whether a failed caught session counts.
@@ -86,16 +88,21 @@ impl Contact {
     ) -> Option<Warning> {
         match outcome {
             Outcome::Refused(refused) => {
-                let counted = sent.filter(|sent| sent.request.is_write || refused.counts_for_reads);
-                return Some(self.note_refusal(counted.map(|sent| &*sent.request.what), refused, now));
+                let counts = refused.counts_for_reads || sent.is_some_and(|sent| sent.request.is_write);
+                // The gate has checked the login before this.
+                sent.inspect(|sent| self.logins.note_accepted(&sent.request));
+                let write = sent.filter(|_| counts).map(|sent| &*sent.request.what);
+                return Some(self.note_refusal(write, refused, now));
             }
             Outcome::Failed(_) | Outcome::NoSession => {}
-            Outcome::Done
-            | Outcome::Uncommitted
-            | Outcome::Declined
-            | Outcome::Unavailable
-            | Outcome::Intercepted(_) => {
+            Outcome::Intercepted(_) => self.note_answer(sent?),
+            Outcome::WrongLogin(detail) => {
                 self.note_answer(sent?);
+                return self.logins.note_refused(&sent?.request, detail, now);
+            }
+            Outcome::Done | Outcome::Uncommitted | Outcome::Declined | Outcome::Unavailable => {
+                self.note_answer(sent?);
+                self.logins.note_accepted(&sent?.request);
             }
         }
         None

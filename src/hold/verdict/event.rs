@@ -94,6 +94,8 @@ pub(in crate::hold) enum Outcome {
     NoSession,
     /// The answer is neither the store's nor a refusal with a reason. A proxy gives such answers, or a check of logins.
     Intercepted(Failure),
+    /// The gate has refused its login, with this detail. Many clients send the right one only after such an answer.
+    WrongLogin(String),
     Refused(Refused),
     /// It got no answer.
     Failed(Failure),
@@ -164,6 +166,7 @@ impl Outcome {
             | Outcome::Unavailable
             | Outcome::NoSession => None,
             Outcome::Intercepted(failure) | Outcome::Failed(failure) => Some(failure.kind),
+            Outcome::WrongLogin(_) => Some(RefusalKind::Final),
             Outcome::Refused(refused) => Some(refused.refusal.kind()),
         }
     }

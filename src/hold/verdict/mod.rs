@@ -9,6 +9,7 @@
 //! | file | follows | needs `--strict` |
 //! | --- | --- | --- |
 //! | `contact.rs` | what one gate has refused, and whether it protects the job | no |
+//! | `logins.rs` | the logins that it has refused, for a warning | no |
 //! | `connection.rs` | the requests of one connection that have no answer yet | no |
 //! | `transaction.rs` | which of them have arrived, and which have failed | yes |
 //! | `turns.rs` | the same for plain TCP, whose bytes can't be read | yes |
@@ -23,6 +24,7 @@ mod contact;
 mod event;
 mod evidence;
 mod failure;
+mod logins;
 mod request;
 mod search;
 #[cfg(test)]
@@ -122,8 +124,18 @@ impl Review {
         (self.has_led && !findings.has_reached_store).then_some(Verdict::Unknown(Cause::NoAnswer { way }))
     }
 
+    /// What the user should know after the job, whatever its exit code is.
+    pub(super) fn warnings(&self, has_succeeded: bool) -> impl Iterator<Item = String> {
+        let ways = self.ways.iter();
+        let logins = ways.filter_map(|way| Some(format!("{}: {}", way.label, way.refused_login.as_ref()?)));
+        logins.chain(
+            self.doubts(has_succeeded)
+                .map(|doubt| format!("warning: {doubt}")),
+        )
+    }
+
     /// The ways that have not led the job to a gate. The job may have written to the store directly.
-    pub(super) fn doubts(&self, has_succeeded: bool) -> impl Iterator<Item = cause::Doubt> {
+    fn doubts(&self, has_succeeded: bool) -> impl Iterator<Item = cause::Doubt> {
         let ways = self.ways.iter().filter(|_| self.has_led);
         ways.filter_map(move |way| way.doubt(has_succeeded))
     }

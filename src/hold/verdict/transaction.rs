@@ -54,6 +54,7 @@ impl Transaction {
             Outcome::Intercepted(failure) | Outcome::Failed(failure) => {
                 self.fail(sent, failure, evidence, now)
             }
+            Outcome::WrongLogin(_) => self.fail(sent, &Failure::login(), evidence, now),
             Outcome::Refused(refused) => self.fail(sent, &Failure::of(&refused.refusal), evidence, now),
         }
     }

@@ -41,6 +41,7 @@ pub(super) struct Findings {
     /// More writes have failed than can be kept.
     pub(super) has_overflowed: bool,
     pub(super) search: Search,
+    pub(super) refused_login: Option<Warning>,
 }
 
 impl Way {
@@ -123,6 +124,10 @@ impl Way {
             has_reached_store: evidence.has_reached_store,
             has_overflowed: evidence.has_overflowed,
             search: Search::new(evidence, has_led),
+            refused_login: self
+                .contacts
+                .iter_mut()
+                .find_map(|contact| contact.logins.take_warning()),
         }
     }
 }

@@ -306,6 +306,52 @@ fn a_caught_session_counts_if_the_gate_or_each_node_has_failed() {
 }
 
 #[test]
+fn a_refused_login_is_a_warning_only_if_its_request_never_gets_in() {
+    const WARNING: &str = "the gate has refused a login: no such user";
+    // The steps, and whether the warning comes at once, or after the job.
+    let rows = [
+        ("write a1; wrong-login; write a1; done", false, false),
+        (
+            "write a1; wrong-login; write a1; wrong-login; write a1; declined",
+            false,
+            false,
+        ),
+        (
+            "write a1; wrong-login; write a1; done; wait 9000; write a1; wrong-login; write a1; done",
+            false,
+            false,
+        ),
+        ("write a1; wrong-login", false, true),
+        ("get a?push; wrong-login; get a?fetch; done", false, true),
+        ("write a1; wrong-login; write a2; done", false, true),
+        (
+            "write a1; wrong-login; wait 5000; write a2; wrong-login; write a3; wrong-login",
+            true,
+            false,
+        ),
+    ];
+    for (steps, is_at_once, is_later) in rows {
+        let mut job = run(false, steps);
+        assert_eq!(
+            job.warnings,
+            Vec::from_iter(is_at_once.then_some(WARNING)),
+            "{steps}"
+        );
+        let later: Vec<_> = job.end(true).warnings(false).collect();
+        assert_eq!(
+            later,
+            Vec::from_iter(is_later.then(|| format!("$STORE: {WARNING}"))),
+            "{steps}"
+        );
+    }
+    let rows = [
+        ("write a1; wrong-login; write a1; done", "shown"),
+        ("write a1; wrong-login; write a2; done", "refuted: the login was"),
+    ];
+    check(true, &rows);
+}
+
+#[test]
 fn more_failed_writes_than_can_be_kept_are_no_success() {
     let mut job = Job::new(true);
     job.connect(1);
@@ -453,6 +499,7 @@ fn event(verb: &str, name: &str) -> Option<Event> {
         "unsure" => with(Effect::Unknown(Fingerprint::of(name))),
         "pop" => with(Effect::Pop(Fingerprint::of(name))),
         "folder" => with(Effect::NewFolder(Fingerprint::of(name))),
+        "get" => Event::Sent(read().with(Effect::Read, Some(Target::named(name.as_bytes())))),
         "read" => Event::Sent(read()),
         "prelude" => Event::Sent(Request::prelude("BEGIN")),
         "commit" => Event::Sent(Request::new("COMMIT".into(), false)),
@@ -460,6 +507,7 @@ fn event(verb: &str, name: &str) -> Option<Event> {
         "answering" => Event::AnswerBegan,
         "exists" => Event::PathExists,
         "no-session" => Event::Finished(Outcome::NoSession),
+        "wrong-login" => Event::Finished(Outcome::WrongLogin("no such user".into())),
         "unsent" => Event::Unsent,
         "roll-back" => Event::RolledBack,
         "abort" => Event::Aborted,

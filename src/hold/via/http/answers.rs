@@ -6,7 +6,6 @@ use super::names::Names;
 use super::{HEAD_BYTES_MAX, Note, pass_body, receive_head};
 use crate::base::Reason;
 use crate::hold::presented::Presented;
-use crate::hold::printable::printable;
 use crate::hold::verdict::{Event, Failure, Outcome};
 use crate::hold::via::Port;
 use crate::hold::via::one_way::{BUF_BYTES, Broken, OneWay};
@@ -84,14 +83,10 @@ fn report_fencing(head: &Head, status: u16, session: &Session<'_, Note>) {
         .and_then(|word| Fencing::named(word.as_bytes()));
     // A proxy before the gate may give these answers itself.
     let may_be_of_proxy = || matches!(status, 401 | 407 | 500..) || status >= 400 && !port.is_gate_unknown();
-    if let Some(failure) = head.field(LOGIN_FIELD) {
-        // Many clients log in only after a challenge.
-        if failure != NO_LOGIN {
-            let detail = printable(head.field("fencegate-detail").unwrap_or(failure));
-            port.warnings
-                .once("the gate has refused a login", &format!(": {detail}"));
-        }
-    } else if head.field("fencegate-reason").is_none()
+    if head
+        .field("fencegate-reason")
+        .or(head.field(LOGIN_FIELD))
+        .is_none()
         && (fencing.is_some() || !may_be_of_proxy())
         && let Some(what) = session.first_name()
     {
@@ -107,8 +102,10 @@ fn outcome(head: &Head, status: u16, port: &Port) -> Outcome {
         let is_lost = own.and_then(lock_names).is_some() && head.field("fencegate-lock").is_some();
         return Outcome::Refused(port.refused(refusal(reason, head, own), is_lost));
     }
-    if head.field(LOGIN_FIELD).is_some() {
-        return Outcome::Intercepted(Failure::login());
+    match head.field(LOGIN_FIELD) {
+        Some(NO_LOGIN) => return Outcome::Intercepted(Failure::login()),
+        Some(word) => return Outcome::WrongLogin(head.field("fencegate-detail").unwrap_or(word).to_owned()),
+        None => {}
     }
     match status {
         _ if head.field(FENCING_FIELD).is_none() => Outcome::Intercepted(of_proxy(status)),

@@ -1,0 +1,56 @@
+//! Tells a wrong login from a challenge. git, for one, first tries an empty password, and asks for the right one only
+//! after a refusal. So a refused login is worth a warning only if its request doesn't get in later.
+
+use std::time::Duration;
+
+use super::cause::Warning;
+use super::request::{Fingerprint, Request};
+use crate::base::Moment;
+
+/// The requests whose login one gate has refused, the oldest first.
+#[derive(Default)]
+pub(super) struct Logins {
+    refused: Vec<RefusedLogin>,
+    has_warned: bool,
+}
+
+struct RefusedLogin {
+    request: Fingerprint,
+    detail: String,
+    at: Moment,
+}
+
+impl Logins {
+    /// A service may never end. So it gets the warning as soon as its refusals have gone on for a while.
+    pub(super) fn note_refused(&mut self, request: &Request, detail: &str, now: Moment) -> Option<Warning> {
+        if self.refused.len() < REFUSED_MAX {
+            self.refused.push(RefusedLogin {
+                request: identify(request),
+                detail: detail.to_owned(),
+                at: now,
+            });
+        }
+        let has_lasted = now.since(self.refused[0].at) >= CHALLENGE_MAX;
+        has_lasted.then(|| self.take_warning())?
+    }
+
+    pub(super) fn note_accepted(&mut self, request: &Request) {
+        self.refused.retain(|login| login.request != identify(request));
+    }
+
+    /// There is at most one.
+    pub(super) fn take_warning(&mut self) -> Option<Warning> {
+        let first = self.refused.first().filter(|_| !self.has_warned)?;
+        self.has_warned = true;
+        Some(Warning::refused_login(&first.detail))
+    }
+}
+
+/// The target has the query too, which is all that tells git's push from its fetch.
+fn identify(request: &Request) -> Fingerprint {
+    Fingerprint::of((&request.what, &request.target))
+}
+
+/// A client answers a challenge within this time.
+const CHALLENGE_MAX: Duration = Duration::from_secs(5);
+const REFUSED_MAX: usize = 100;
