@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use super::presented::encoded;
 use super::{Options, Stop};
 use crate::decide::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
-use crate::locks::{self, Contender, Election, Identity, IdentityError, OpenError, Rank};
+use crate::locks::{self, Contender, Election, Identity, IdentityError, OpenError, Opened, Rank};
 
 /// One lock, as the arguments name it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -145,6 +145,17 @@ impl Chosen {
 }
 
 impl Wanted {
+    /// The name in its service, or else that of `--lock-name`. `None` if it has none that can be shown.
+    pub(super) fn name_for_people(&self, options: &Options) -> Option<String> {
+        let own = match &options.identity {
+            Some(pattern) => follow(options, pattern)
+                .ok()
+                .and_then(|(followed, _)| followed.name),
+            None => self.open_named(options).ok().and_then(|opened| opened.name),
+        };
+        self.name.clone().or(own).or_else(|| self.lock_name.clone())
+    }
+
     fn name_for_gate(&self, options: &Options, own: Option<String>) -> Result<Option<String>, ChoiceError> {
         let fits = |name: &String| (1..=NAME_BYTES_MAX).contains(&name.len());
         match &self.lock_name {
@@ -157,13 +168,7 @@ impl Wanted {
     }
 
     fn open(&self, options: &Options, warnings: &mut Vec<String>) -> Result<Chosen, ChoiceError> {
-        let opened = locks::open_named(
-            &self.url,
-            self.name.as_deref(),
-            options.parties,
-            options.ttl,
-            options.command_ttl_max,
-        )?;
+        let opened = self.open_named(options)?;
         warnings.extend(opened.warnings);
         let name = self.name_for_gate(options, opened.name)?;
         let shown = match (&name, options.locks.len()) {
@@ -179,6 +184,16 @@ impl Wanted {
             shown,
             rank: opened.rank,
         })
+    }
+
+    fn open_named(&self, options: &Options) -> Result<Opened, OpenError> {
+        locks::open_named(
+            &self.url,
+            self.name.as_deref(),
+            options.parties,
+            options.ttl,
+            options.command_ttl_max,
+        )
     }
 }
 

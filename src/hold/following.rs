@@ -28,19 +28,30 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
         signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
     }
     let term = Arc::new(Term::awaited(&options.command[0]));
-    let mut ports = open_ports(plan, &term)?;
+    let outcome = run(&mut followed, &term, plan, signals).await;
+    outcome.map_err(|stop| stop.during(&term))
+}
+
+async fn run(
+    followed: &mut Followed,
+    term: &Arc<Term>,
+    plan: &Plan<'_>,
+    signals: &mut Signals,
+) -> Result<u8, Stop> {
+    let options = plan.options;
+    let mut ports = open_ports(plan, term)?;
     let mut job = None;
     let grace = options.grace.unwrap_or(GRACE);
     let why = tokio::select! {
         biased;
-        outcome = run_command(plan, &term, &mut ports, signals, &mut job) => {
+        outcome = run_command(plan, term, &mut ports, signals, &mut job) => {
             ports.close().await;
             if let (Ok(1..), Some(job)) = (&outcome, &mut job) {
                 job.end(grace).await;
             }
             return judge(outcome, &ports, plan).await;
         }
-        why = read(&mut followed, &term, options) => why,
+        why = read(followed, term, options) => why,
     };
     ports.close().await;
     let Some(job) = &mut job else {
@@ -57,7 +68,10 @@ pub(super) async fn follow(pattern: &str, plan: &Plan<'_>, signals: &mut Signals
         say!("the command is ended, so that it can start anew: {why}");
         job.end(grace).await;
     }
-    Err(Stop::new(LOST, "the command does not run any more"))
+    Err(Stop::new(
+        LOST,
+        format!("the command does not run any more, because {why}"),
+    ))
 }
 
 /// Reads the election's state before the command starts. Without it, no record could be known as the command's own.

@@ -18,9 +18,6 @@ pub(super) async fn judge(outcome: Result<u8, Stop>, ports: &Ports, plan: &Plan<
     for warning in review.warnings(code == 0) {
         say!("{warning}");
     }
-    if code != 0 {
-        return Ok(code);
-    }
     if let Some(why) = plan
         .catcher
         .as_ref()
@@ -30,6 +27,16 @@ pub(super) async fn judge(outcome: Result<u8, Stop>, ports: &Ports, plan: &Plan<
     }
     // A write stays missing if no gate can tell in time.
     let _late = timeout(SEARCH_MAX, answer_questions(&mut review, plan)).await;
+    if code != 0 {
+        // A job that has failed for its own reasons has said so itself.
+        return match review.verdict().lost_write() {
+            Some(cause) => Err(Stop::new(
+                code,
+                format!("the command has exited with {code}, and {cause}"),
+            )),
+            None => Ok(code),
+        };
+    }
     if review.verdict() == Verdict::Shown {
         strict::after_job(&mut review, plan).await;
     }

@@ -17,6 +17,7 @@ mod job;
 mod judging;
 mod keeping;
 mod kill_on_exit;
+mod last_line;
 mod presented;
 mod printable;
 mod processes;
@@ -46,11 +47,13 @@ use self::choice::Chosen;
 pub(crate) use self::choice::Wanted;
 use self::claim::Claim;
 use self::keeping::{Loss, Renewals};
+use self::last_line::{add_other_holders, last_line};
 use self::presented::{HOLDER_FIELD, Held, LIST_FIELD, NAME_FIELD};
 use self::running::run_under_locks;
 use self::say::say;
 use self::signals::{Signals, exit_code_of};
 use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
+use self::term::Term;
 pub(crate) use self::trial::{Token, Trial};
 pub(crate) use self::upstream::leads_to;
 use self::via::Via;
@@ -98,6 +101,8 @@ pub(crate) struct Stop {
     keeps_lock: bool,
     /// The index of the lock that was lost.
     lost: Option<usize>,
+    /// The token, or the list of tokens, that `hold` had by then.
+    token: Option<String>,
 }
 
 /// Why one attempt to take all locks has failed.
@@ -124,16 +129,18 @@ pub(crate) fn run(options: &Options) -> ExitCode {
     say::begin(&options.locks);
     // The runtime has only this thread. The kernel kills the command when this thread ends, because the
     // thread has started it.
-    let ended = match task::runtime() {
-        Ok(runtime) => runtime.block_on(hold(options)),
-        Err(error) => Err(Stop::failed(format!(
-            "the async runtime can't be started: {error}"
-        ))),
+    let code = match task::runtime() {
+        Ok(runtime) => runtime.block_on(async {
+            hold(options).await.unwrap_or_else(|stop| {
+                say!("{}", last_line(&stop, options));
+                stop.exit_code
+            })
+        }),
+        Err(error) => {
+            say!("the async runtime can't be started: {error}");
+            FAILED
+        }
     };
-    let code = ended.unwrap_or_else(|stop| {
-        say!("{}", stop.message);
-        stop.exit_code
-    });
     say::finish();
     if code == exit_code_of(libc::SIGINT) && job::is_in_foreground() {
         // After Ctrl-C, a shell ends its script only if SIGINT has ended this process too.
@@ -184,9 +191,9 @@ async fn under_locks<T>(
         say!("warning: {warning}");
     }
     let waits_since = Instant::now();
-    let outcome = loop {
+    let (mut outcome, held) = loop {
         let failed = match attempt(&mut locks, plan, waits_since, signals).await {
-            Ok((renewals, held)) => break work(renewals, &held, signals).await,
+            Ok((renewals, held)) => break (work(renewals, &held, signals).await, held),
             Err(failed) => failed,
         };
         match failed {
@@ -208,6 +215,17 @@ async fn under_locks<T>(
             }
         }
     };
+    if let Err(
+        stop @ Stop {
+            token: Some(_),
+            keeps_lock: false,
+            ..
+        },
+    ) = &mut outcome
+        && options.parties.is_none()
+    {
+        add_other_holders(stop, &mut locks, &held).await;
+    }
     let stop = outcome.as_ref().err();
     if stop.is_some_and(|stop| stop.keeps_lock) {
         return outcome;
@@ -321,12 +339,20 @@ impl Stop {
             message: message.into(),
             keeps_lock: false,
             lost: None,
+            token: None,
         }
     }
 
     /// `hold` itself failed.
     fn failed(message: impl Into<String>) -> Stop {
         Stop::new(FAILED, message)
+    }
+
+    fn during(self, term: &Term) -> Stop {
+        Stop {
+            token: term.presented().map(|presented| presented.shown().to_owned()),
+            ..self
+        }
     }
 
     fn by_signal(signal: i32, when: &str) -> Stop {

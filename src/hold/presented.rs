@@ -67,6 +67,11 @@ impl Presented {
         &self.token
     }
 
+    /// The number of a single lock, or the list.
+    pub(super) fn shown(&self) -> &str {
+        self.list().unwrap_or(self.token())
+    }
+
     /// The encoded name of a single lock, if it has one.
     pub(super) fn name(&self) -> Option<&str> {
         self.name.as_deref()

@@ -20,20 +20,30 @@ use crate::base::clock::boot_now;
 /// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
 /// closed and the command has ended.
 pub(super) async fn run_under_locks(
-    mut renewals: Renewals<'_>,
+    renewals: Renewals<'_>,
     held: &[Held],
     plan: &Plan<'_>,
     signals: &mut Signals,
 ) -> Result<u8, Stop> {
     let presented = Presented::new(held, plan.options);
     let term = Arc::new(Term::of(presented, &plan.options.command[0]));
-    let mut ports = open_ports(plan, &term)?;
+    let outcome = run_in_term(renewals, &term, plan, signals).await;
+    outcome.map_err(|stop| stop.during(&term))
+}
+
+async fn run_in_term(
+    mut renewals: Renewals<'_>,
+    term: &Arc<Term>,
+    plan: &Plan<'_>,
+    signals: &mut Signals,
+) -> Result<u8, Stop> {
+    let mut ports = open_ports(plan, term)?;
     let mut job = None;
     let began = boot_now();
     let lost = tokio::select! {
         biased;
         lost = renewals.loss() => lost,
-        outcome = run_command(plan, &term, &mut ports, signals, &mut job) => {
+        outcome = run_command(plan, term, &mut ports, signals, &mut job) => {
             ports.close().await;
             let has_run = outcome.is_ok() && !job.as_ref().is_some_and(Job::was_asked_to_end);
             let keeping = async {
@@ -53,7 +63,7 @@ pub(super) async fn run_under_locks(
     }
     Err(Stop {
         lost: Some(lost.index),
-        ..Stop::new(LOST, "the command does not run any more")
+        ..Stop::new(LOST, format!("the command does not run any more, because {lost}"))
     })
 }
 

@@ -125,7 +125,7 @@ impl Term {
 
     /// The value of the variable by which the job's processes differ from those of an earlier `hold`.
     pub(super) fn mark(&self) -> &str {
-        let of_locks = self.presented().map(|own| own.list().unwrap_or(own.token()));
+        let of_locks = self.presented().map(Presented::shown);
         self.follower.as_deref().or(of_locks).unwrap_or_default()
     }
 

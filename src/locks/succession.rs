@@ -100,7 +100,7 @@ impl Succession {
         match &self.candidacy {
             Candidacy::Waits { .. } if self.may_have_led(&before, unseen) => self.end(MISSED),
             Candidacy::Waits { .. } => self.candidacy = self.first_term(),
-            Candidacy::Leads { number, .. } if self.own_number() != Some(*number) => self.end(ENDED),
+            Candidacy::Leads { number, .. } if self.own_number() != Some(*number) => self.end_term(),
             Candidacy::Leads { .. } | Candidacy::Out(_) => {}
         }
         // Behind a leader, two such records do no harm: the older one usually runs out before its turn.
@@ -113,6 +113,16 @@ impl Succession {
     /// The service has lost a part of its history, so it may give numbers a second time.
     pub(super) fn go_back(&mut self) {
         self.end(WENT_BACK);
+    }
+
+    /// Names the new leader, if the queue shows it.
+    fn end_term(&mut self) {
+        let first = self.records().next().and_then(|first| first.identity.as_ref());
+        let reason = match first.filter(|identity| !identity.is_empty()) {
+            Some(leader) => format!("{ENDED}, and {leader:?} leads now"),
+            None => ENDED.to_owned(),
+        };
+        self.end(&reason);
     }
 
     fn end(&mut self, reason: &str) {

@@ -78,6 +78,14 @@ impl Verdict {
             Verdict::Unknown(cause) => is_strict.then_some(cause),
         }
     }
+
+    /// What may have made a job fail.
+    pub(super) fn lost_write(self) -> Option<Cause> {
+        match self {
+            Verdict::Refuted(cause) | Verdict::Unknown(cause @ Cause::Missing { .. }) => Some(cause),
+            Verdict::Shown | Verdict::Unknown(_) => None,
+        }
+    }
 }
 
 impl Review {

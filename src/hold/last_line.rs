@@ -1,0 +1,75 @@
+//! The last line of a failed run. It may be all that somebody reads, as in a mail from cron. So it has the time, the
+//! lock and the token before its cause.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::choice::Chosen;
+use super::presented::Held;
+use super::printable::printable;
+use super::{Options, Stop, Wanted};
+use crate::base::clock::wall_ms;
+use crate::base::time::rfc3339;
+
+pub(super) fn last_line(stop: &Stop, options: &Options) -> String {
+    let time = rfc3339(wall_ms());
+    let plural = if options.locks.len() > 1 { "s" } else { "" };
+    let kind = match (&options.identity, options.parties) {
+        (Some(_), _) => "election",
+        (None, Some(_)) => "barrier",
+        (None, None) => "lock",
+    };
+    let names: Vec<String> = options.locks.iter().map(|lock| name_of(lock, options)).collect();
+    let token = match &stop.token {
+        Some(token) => format!("token{plural} {token}"),
+        None => "no token".into(),
+    };
+    let cause: Vec<&str> = stop.message.lines().collect();
+    format!(
+        "{time}, {kind}{plural} {}, {token}: {}",
+        names.join(" "),
+        cause.join(" ")
+    )
+}
+
+/// Adds to the cause which of the locks another process has. This must come before their release, which would let a
+/// waiting process take them.
+pub(super) async fn add_other_holders(stop: &mut Stop, locks: &mut [Chosen], held: &[Held]) {
+    let questions = locks
+        .iter_mut()
+        .zip(held)
+        .map(|(chosen, own)| other_holder(chosen, own));
+    stop.message
+        .extend(join_all(questions).await.into_iter().flatten());
+}
+
+async fn other_holder(chosen: &mut Chosen, own: &Held) -> Option<String> {
+    // The command of an `exec:` only knows whether this machine leads.
+    if chosen.is_command() {
+        return None;
+    }
+    let answer = timeout(ANSWER_MAX, chosen.lock.holder()).await;
+    let number = answer.ok()?.ok()?.filter(|number| *number != own.number)?;
+    Some(format!(
+        "; another process has {} now, and its token is {number}",
+        chosen.shown
+    ))
+}
+
+/// Of a lock without a name, only the scheme is shown. The rest of its URL or command may be secret.
+fn name_of(lock: &Wanted, options: &Options) -> String {
+    if let Some(name) = lock.name_for_people(options) {
+        return format!("\"{}\"", printable(&name));
+    }
+    match lock.url.split_once(':') {
+        Some((scheme, rest)) if scheme == "exec" || rest.starts_with("//") => {
+            format!("({})", printable(scheme))
+        }
+        _ => "(unknown)".into(),
+    }
+}
+
+/// The holder is only for the message, so a lock service that is away delays the end by little.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
