@@ -13,6 +13,7 @@ mod etcd;
 mod follow;
 mod hold;
 mod kubernetes;
+mod last_line;
 mod names;
 mod no_files;
 mod random_leases;

@@ -5,6 +5,7 @@ mod addresses;
 mod direct;
 mod guard;
 mod guides;
+mod healthy;
 mod hosted;
 mod init;
 mod moving_names;
