@@ -17,6 +17,8 @@ from os import environ
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from harness import free_port
+
 HOST = "127.0.0.1"
 TURNS = 61
 MIB = 1 << 20
@@ -63,11 +65,6 @@ def ask(job: subprocess.Popen[str], case: str) -> float:
     assert job.stdin and job.stdout
     print(case, file=job.stdin, flush=True)
     return float(job.stdout.readline())
-
-
-def free_port() -> int:
-    with socket.create_server((HOST, 0)) as listener:
-        return int(listener.getsockname()[1])
 
 
 def serve() -> int:

@@ -1,16 +1,16 @@
 """Starts the stores and the gates of the training, on loopback."""
 
 import os
-import signal
 import socket
 import subprocess
 import tempfile
-import time
 import urllib.request
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
+
+from harness import Postgres, free_port, wait_until
 
 # The ports by their names in gate.yaml.
 Ports = dict[str, int]
@@ -38,14 +38,9 @@ http {
 """
 
 
-def free_ports(names: list[str]) -> Ports:
-    with ExitStack() as sockets:
-        return {name: sockets.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1] for name in names}
-
-
 @contextmanager
 def stores(folder: Path) -> Iterator[Ports]:
-    ports = free_ports(SERVERS)
+    ports = {name: free_port() for name in SERVERS}
     folder.chmod(0o755)
     (folder / "secret").write_text(SECRET)
     run(folder, f"openssl req -x509 {KEY} -nodes -subj /CN=training -keyout key.pem -out cert.pem")
@@ -78,13 +73,10 @@ def redis(home: Path, ports: Ports) -> Iterator[None]:
 
 @contextmanager
 def postgres(home: Path, ports: Ports) -> Iterator[None]:
-    programs, port = max(Path("/usr/lib/postgresql").glob("*/bin")), ports["POSTGRES_SERVER"]
-    run(home, f"{programs}/initdb -D data -U job -A trust --no-sync", **NOT_ROOT)
-    sql = f"{TABLE}\nCREATE ROLE pool LOGIN SUPERUSER\n"
-    run(home, f"{programs}/postgres --single -F -D data postgres", input=sql, **NOT_ROOT)
-    with server(home, f"{programs}/postgres -F -D data -h 127.0.0.1 -p {port} -k {home}", port, signal.SIGINT):
-        is_ready = [f"{programs}/pg_isready", "-q", "-h", "127.0.0.1", "-p", str(port)]
-        wait_until("PostgreSQL", lambda: subprocess.run(is_ready, check=False).returncode == 0)
+    database = Postgres(home / "data", "job", ports["POSTGRES_SERVER"], ["-F"], sockets=home)
+    database.create(sql=f"{TABLE}\nCREATE ROLE pool LOGIN SUPERUSER\n")
+    with ExitStack() as stack:
+        database.start(home / "log", PATIENCE, stack)
         yield
 
 
@@ -114,32 +106,32 @@ def etcd(home: Path, ports: Ports) -> Iterator[None]:
 @contextmanager
 def gate(home: Path, program: Path, marks: str, servers: Ports) -> Iterator[Ports]:
     """`marks` is the value of the key `store`. The gate must end by itself, because only then it writes its profile."""
-    ports = free_ports(LISTENERS)
+    ports = {name: free_port() for name in LISTENERS}
     home.mkdir()
     (home / "gate.yaml").write_text((Path(__file__).parent / "gate.yaml").read_text() + f"store: {marks}\n")
     variables = os.environ | {name: str(port) for name, port in (servers | ports).items()}
-    with process(home, [str(program), "serve", "-c", "gate.yaml"], signal.SIGTERM, env=variables) as child:
-        wait_until("the gate", lambda: is_alive(child, home) and is_ready(ports["ADMIN"]))
+    with process(home, [str(program), "serve", "-c", "gate.yaml"], env=variables) as child:
+        wait_until("the gate", lambda: is_alive(child, home) and is_ready(ports["ADMIN"]), PATIENCE)
         yield ports
     if child.returncode != 0:
         raise RuntimeError(f"the gate has ended with {child.returncode}: {end_of_log(home)}")
 
 
 @contextmanager
-def server(home: Path, command: str, port: int, stop: signal.Signals = signal.SIGTERM) -> Iterator[None]:
-    with process(home, command.split(), stop, **NOT_ROOT) as child:
-        wait_until(command, lambda: is_alive(child, home) and listens(port))
+def server(home: Path, command: str, port: int) -> Iterator[None]:
+    with process(home, command.split(), **NOT_ROOT) as child:
+        wait_until(command, lambda: is_alive(child, home) and listens(port), PATIENCE)
         yield
 
 
 @contextmanager
-def process(home: Path, command: list[str], stop: signal.Signals, **options: Any) -> Iterator[subprocess.Popen[bytes]]:
+def process(home: Path, command: list[str], **options: Any) -> Iterator[subprocess.Popen[bytes]]:
     with (home / "log").open("wb") as log:
         child = subprocess.Popen(command, cwd=home, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **options)
     try:
         yield child
     finally:
-        child.send_signal(stop)
+        child.terminate()
         try:
             child.wait(PATIENCE)
         except subprocess.TimeoutExpired:
@@ -156,14 +148,6 @@ def run(folder: Path, command: str, **options: Any) -> None:
     done = subprocess.run(command.split(), cwd=folder, capture_output=True, text=True, check=False, **options)
     if done.returncode != 0:
         raise RuntimeError(f"{command} has failed: {done.stderr}")
-
-
-def wait_until(event: str, has_happened: Callable[[], bool]) -> None:
-    end = time.monotonic() + PATIENCE
-    while not has_happened():
-        if time.monotonic() > end:
-            raise TimeoutError(f"{event} is not ready after {PATIENCE} s")
-        time.sleep(0.05)
 
 
 def is_alive(child: subprocess.Popen[bytes], home: Path) -> bool:

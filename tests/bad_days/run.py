@@ -21,6 +21,8 @@ import tempfile
 import time
 import urllib.request
 
+from harness import free_port, wait_until
+
 HERE = os.path.dirname(os.path.abspath(__file__))
 GATE = os.environ.get("FENCEGATE", os.path.join(HERE, "../../target/release/fencegate"))
 HTTP_HOLDERS, REDIS_HOLDERS, SESSION_HOLDERS = 6, 4, 2
@@ -33,12 +35,6 @@ SLOW_SECONDS_MIN = 0.25
 BUSY_SECONDS_MIN = 0.05
 
 
-def free_port():
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return sock.getsockname()[1]
-
-
 def connect(port, patience=10):
     sock = socket.create_connection(("127.0.0.1", port), patience)
     sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -46,14 +42,7 @@ def connect(port, patience=10):
 
 
 def wait_for(port):
-    end = time.monotonic() + 30
-    while time.monotonic() < end:
-        try:
-            connect(port).close()
-            return
-        except OSError:
-            time.sleep(0.02)
-    raise SystemExit(f"no program listens at port {port}")
+    wait_until(f"a program at port {port}", lambda: connect(port), 30, 0.02, (OSError,)).close()
 
 
 # ---- holders: each runs in its own process, so that this script doesn't slow them down

@@ -29,8 +29,7 @@ SKIPPED = 77
 
 def main() -> int:
     options = parse(list(LAST_FAULTS))
-    servers = sorted(Path("/usr/lib/postgresql").glob("*/bin"), reverse=True)
-    os.environ["PATH"] = os.pathsep.join([*other_etcd(), os.environ["PATH"], "/usr/sbin", "/sbin", *map(str, servers)])
+    os.environ["PATH"] = os.pathsep.join([*other_etcd(), os.environ["PATH"], "/usr/sbin", "/sbin"])
     of_stores = [name for store in options.stores for name in KINDS[store].programs]
     if obstacle := sandbox.obstacle([*etcd.PROGRAMS, *admin.PROGRAMS, *of_stores]):
         print(f"chaos: {obstacle}")

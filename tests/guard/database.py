@@ -123,7 +123,7 @@ class Database:
 
     def script_as(self, user, port, text):
         if self.is_postgres:
-            client = [PROGRAMS["initdb"].with_name("psql"), "-X", "-v", "ON_ERROR_STOP=1", "-p", port, "-U", user]
+            client = [PROGRAMS["postgres"].with_name("psql"), "-X", "-v", "ON_ERROR_STOP=1", "-p", port, "-U", user]
         else:
             client = [ORACLE / "mysql" if self.product == "mysql" else "mariadb", "--no-defaults", "-P", port, "-u", user]
         return self.site.attempt(*client, "-h", "127.0.0.1", "shop", text=text)

@@ -3,12 +3,15 @@
 # `stop_servers` at the exit.
 
 servers=()
+ports=$(realpath tests/harness/python/ports.py)
 
 # show_refusal FOLDER PROGRAM [CLIENT...]: CLIENT gets a URL, a token and data, and prints the status of its PUT.
 show_refusal() {
     local folder=$1 client=("${@:3}") store gate
     [ ${#client[@]} -gt 0 ] || client=(put_with_curl)
-    read -r store gate < <(free_addresses)
+    read -r store gate < <(python3 "$ports" 2)
+    store=127.0.0.1:$store
+    gate=127.0.0.1:$gate
     mkdir -p "$folder/files"
     start_store "$folder" "$store"
     start_gate "$folder" "$2" "$gate" "$store"
@@ -24,12 +27,6 @@ show_refusal() {
     expect "the store's data" "$(ask "http://$store/scratch/report")" "from 34"
     echo "the store has kept: from 34"
     stop_servers
-}
-
-free_addresses() {
-    python3 -c 'import socket
-held = [socket.create_server(("127.0.0.1", 0)) for _ in range(2)]
-print(*("%s:%d" % one.getsockname() for one in held))'
 }
 
 # start_store FOLDER ADDRESS

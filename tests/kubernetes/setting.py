@@ -4,9 +4,10 @@ import os
 import shutil
 import subprocess
 import threading
-import time
 import traceback
 from pathlib import Path
+
+from harness import wait_until
 
 REPOSITORY = Path(__file__).resolve().parents[2]
 # FENCEGATE_CHART names a packaged chart.
@@ -50,12 +51,12 @@ def call(*words, text="", check=True, env=None):
 
 
 def until(what, condition):
-    deadline = time.monotonic() + PATIENCE
-    while not (result := condition()):
-        assert not BROKEN, BROKEN[0]
-        assert time.monotonic() < deadline, f"waited in vain for {what}"
-        time.sleep(0.1)
-    return result
+    def look():
+        result = condition()
+        assert result or not BROKEN, BROKEN[0]
+        return result
+
+    return wait_until(what, look, PATIENCE, 0.1)
 
 
 def background(function, *arguments):

@@ -4,11 +4,10 @@ import http.client
 import json
 import os
 import signal
-import socket
 import subprocess
-import time
 
 import s3
+from harness import free_port, wait_until
 from programs import ROOT, find
 
 START_SECONDS_MAX = 120
@@ -82,11 +81,9 @@ def clients(folder, keys):
 def serve(stack, log, command, variables, address, health):
     with log.open("w") as output:
         server = start(stack, command, env=variables, cwd=log.parent, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-    end = time.monotonic() + START_SECONDS_MAX
-    while not is_healthy(address, health):
-        if server.poll() is not None or time.monotonic() > end:
-            raise SystemExit(f"lake: {command[0]} has not started:\n{log.read_text()}")
-        time.sleep(0.2)
+    wait_until(lambda: f"{command[0]}:\n{log.read_text()}", lambda: server.poll() is not None or is_healthy(address, health), START_SECONDS_MAX, 0.2)
+    if server.poll() is not None:
+        raise SystemExit(f"lake: {command[0]} has not started:\n{log.read_text()}")
 
 
 def start(stack, command, **options):
@@ -113,7 +110,4 @@ def is_healthy(address, path):
 
 
 def free_address():
-    """A closed connection keeps the port for a minute, so that no other test gets it. A server can still listen on it."""
-    with socket.create_server(("127.0.0.1", 0)) as listener, socket.create_connection(listener.getsockname()):
-        listener.accept()[0].close()
-        return f"127.0.0.1:{listener.getsockname()[1]}"
+    return f"127.0.0.1:{free_port()}"

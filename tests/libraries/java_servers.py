@@ -6,8 +6,9 @@ from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
 
 import redis
+from harness import free_port
 from programs import INSTALLED, IS_LONG, PROGRAMS
-from servers import STORE_PORTS, TABLE, ZOOKEEPER, Site, free_port
+from servers import STORE_PORTS, TABLE, ZOOKEEPER, Site
 
 README = Path(__file__).resolve().parents[2] / "clients/java/README.md"
 ORACLE = INSTALLED / "mysql-server/bin/mysqld"
@@ -45,7 +46,7 @@ class JavaSite(Site):
 
     def port(self, name):
         if name not in self.named:
-            self.named[name] = free_port(self.stack)
+            self.named[name] = free_port()
         return self.named[name]
 
     def make_tables(self, store, dialect, tables=TABLES):

@@ -5,6 +5,8 @@ import os
 import shutil
 from pathlib import Path
 
+from harness import POSTGRES_PROGRAMS
+
 IS_LONG = os.environ.get("FENCEGATE_LONG") == "1"
 HERE = Path(__file__).resolve().parent
 INSTALLED = Path(os.environ.get("POOLS_PROGRAMS", HERE.parents[1] / "target/tmp")).resolve()
@@ -14,10 +16,10 @@ NODE_MODULES = INSTALLED / "pools-node/node_modules"
 JARS = ["HikariCP", "curator-recipes", "curator-framework", "curator-client", "guava", "postgresql", "mariadb-java-client"]
 JARS = [Path(f"/usr/share/java/{name}.jar") for name in ["slf4j-api", "slf4j-nop", *JARS, "zookeeper"]]
 PROGRAMS = {
-    "initdb": max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=Path("/usr/lib/postgresql/*/bin/initdb")),
     "mariadb-install-db": Path("/usr/bin/mariadb-install-db"),
     "mariadbd": Path("/usr/sbin/mariadbd"),
     "pgbouncer": Path("/usr/sbin/pgbouncer"),
+    "postgres": POSTGRES_PROGRAMS / "postgres",
     "redis-server": Path("/usr/bin/redis-server"),
     "zookeeper": Path("/usr/share/java/zookeeper.jar"),
 }

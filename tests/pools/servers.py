@@ -1,10 +1,10 @@
 """Starts the stores, ZooKeeper, pgbouncer and the gate on loopback addresses. Each ends when its `ExitStack` is closed."""
 
+import math
 import os
 import signal
 import socket
 import subprocess
-import time
 from contextlib import suppress
 from pathlib import Path
 from urllib.request import ProxyHandler, build_opener
@@ -13,6 +13,7 @@ import page
 import psycopg2
 import pymysql
 import redis
+from harness import Postgres, free_port, wait_until
 from programs import JAVA, PROGRAMS
 
 # The ports that docs/pools.md names. Each stands for a free one.
@@ -21,7 +22,9 @@ GATE_PORTS = {"postgres": 5433, "mysql": 3307, "redis": 6380}
 # Those of a second gate, which has `missing: pass`.
 PASSING_PORTS = {"postgres": 5434, "mysql": 3308}
 PGBOUNCER, ZOOKEEPER, ADMIN = 6432, 2181, 9090
-# PostgreSQL and pgbouncer refuse to run as root.
+# A wait for a server ends when that server answers or has ended.
+PATIENCE = math.inf
+# pgbouncer refuses to run as root.
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": []} if os.geteuid() == 0 else {}
 
 
@@ -31,7 +34,7 @@ class Site:
     def __init__(self, stack, folder, program):
         self.stack, self.folder, self.program = stack, folder, program
         usual_ports = [*STORE_PORTS.values(), *GATE_PORTS.values(), PGBOUNCER, ZOOKEEPER, ADMIN]
-        self.ports = {usual: free_port(stack) for usual in usual_ports}
+        self.ports = {usual: free_port() for usual in usual_ports}
         self.started, self.sessions = set(), {}
         self.redis = redis.Redis("127.0.0.1", self.ports[6379], retry=None)
         self.next_order = 1
@@ -77,11 +80,10 @@ class Site:
         return connection
 
     def start_postgres(self):
-        (self.folder / "password").write_text("secret")
-        self.run([PROGRAMS["initdb"], "-U", "app", "-A", "scram-sha-256", "--pwfile=password", "-E", "UTF8", "--no-sync", "postgres"])
-        command = [PROGRAMS["initdb"].with_name("postgres"), "-D", "postgres", "-F", "-k", "", "-h", "127.0.0.1", "-p", self.ports[5432]]
-        # After KILL, its shared memory would stay.
-        self.serve("postgres", command, lambda: self.sql("postgres", "CREATE DATABASE shop", "postgres"), signal.SIGQUIT)
+        server = Postgres(self.folder / "postgres", "app", self.ports[5432], ["-F"])
+        server.create("-E", "UTF8", password="secret")
+        server.start(self.folder / "postgres.log", PATIENCE, self.stack)
+        self.sql("postgres", "CREATE DATABASE shop", "postgres")
         self.sql("postgres", TABLE)
         self.sql("postgres", page.gate_user("PostgreSQL"))
 
@@ -118,10 +120,10 @@ class Site:
         self.serve_gate("gate", "fence.yaml", page.configuration(self.ports) + QUEUES, self.ports[ADMIN])
 
     def start_passing_gate(self):
-        self.ports |= {usual: free_port(self.stack) for usual in PASSING_PORTS.values()}
+        self.ports |= {usual: free_port() for usual in PASSING_PORTS.values()}
         ports = self.ports | {GATE_PORTS[store]: self.ports[usual] for store, usual in PASSING_PORTS.items()}
         configuration = page.with_ports(page.PASSING, ports) + "store: { path: passing-marks }\n"
-        self.serve_gate("passing_gate", "passing.yaml", configuration, free_port(self.stack))
+        self.serve_gate("passing_gate", "passing.yaml", configuration, free_port())
 
     def serve_gate(self, name, file, configuration, admin_port):
         admin = f"127.0.0.1:{admin_port}"
@@ -131,16 +133,14 @@ class Site:
         command = [self.program, "serve", "-c", file]
         self.serve(name, command, lambda: web.open(f"http://{admin}/readyz").close(), user={})
 
-    def serve(self, name, command, greet, stop=signal.SIGKILL, user=NOBODY):
+    def serve(self, name, command, greet, user=NOBODY):
         """Returns when `greet` has succeeded."""
         with (self.folder / f"{name}.log").open("w") as log:
-            server = start(self.stack, command, stop, cwd=self.folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **user)
-        while server.poll() is None:
-            with suppress(OSError, psycopg2.OperationalError, pymysql.OperationalError, redis.ConnectionError):
-                greet()
-                return
-            time.sleep(0.2)
-        raise SystemExit(f"pools: {name} has not started:\n{self.log(name)}")
+            server = start(self.stack, command, cwd=self.folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **user)
+        refusals = (OSError, psycopg2.OperationalError, pymysql.OperationalError, redis.ConnectionError)
+        wait_until(name, lambda: server.poll() is not None or greet() or True, PATIENCE, 0.2, refusals)
+        if server.returncode is not None:
+            raise SystemExit(f"pools: {name} has not started:\n{self.log(name)}")
 
     def run(self, command, user=NOBODY):
         ended = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, check=False, **user)
@@ -174,11 +174,3 @@ def connections(pid, port):
     tables = [table for table in Path("/proc/net").glob("tcp*") if table.name in ("tcp", "tcp6")] * 3
     rows = [line.split() for table in tables for line in table.read_text().splitlines()]
     return own & {f"socket:[{row[9]}]" for row in rows if row[2].endswith(f":{port:04X}")}
-
-
-def free_port(stack):
-    """A bound socket keeps the port, so that no other test gets it. A server can still listen on it."""
-    keeper = stack.enter_context(socket.socket())
-    keeper.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    keeper.bind(("127.0.0.1", 0))
-    return keeper.getsockname()[1]

@@ -7,11 +7,11 @@ A command must succeed, unless its comment begins with `fails:`. Its output must
 import re
 import shlex
 import textwrap
-import time
 from pathlib import Path
 
-from hosts import attempt, start
-from setting import DATA, LOGS, PATIENCE
+from harness import wait_until
+from hosts import attempt, end_of_log, start
+from setting import DATA, PATIENCE
 
 ROOT = Path(__file__).parents[2]
 
@@ -38,28 +38,30 @@ class Guide:
             (DATA / host.name / name).write_text(change(self.text(f"{'--' if name.endswith('.lua') else '#'} {name}\n")))
 
     def run(self, host, part, change=lambda command: command):
-        deadline = 0
+        patience = 0
         for line in self.text(part).replace("\\\n", "").splitlines():
             command, _, comment = (piece.strip() for piece in line.partition("  # "))
             if re.match(r"export |\. |\w+=", command):
                 self.variables += command + "\n"
             elif command.startswith("sleep "):
-                deadline = time.monotonic() + PATIENCE
+                patience = PATIENCE
             elif command.endswith(" &"):
                 self.background.append(start(host, named(host.name, f"{self.variables}exec {command[:-2]}")))
             else:
-                self._check(host, change(command), comment, deadline)
-                deadline = 0
+                self._check(host, change(command), comment, patience)
+                patience = 0
 
-    def _check(self, host, command, comment, deadline):
+    def _check(self, host, command, comment, patience):
         kind, _, text = comment.partition(": ")
-        while True:
+        said = ""
+
+        def does_it():
+            nonlocal said
             done = attempt(host, named(host.name, self.variables + command))
             said = done.stdout + done.stderr
-            if (done.returncode != 0) == (kind == "fails") and text in said:
-                return
-            assert time.monotonic() < deadline, f"{self.page}: {command} # {comment}\n{said}{(LOGS / 'all').read_text()[-3000:]}"
-            time.sleep(0.2)
+            return (done.returncode != 0) == (kind == "fails") and text in said
+
+        wait_until(lambda: f"{self.page}: {command} # {comment}\n{said}{end_of_log()}", does_it, patience, 0.2)
 
     def assert_all_used(self, *languages):
         left = [text for text, language in self.blocks.items() if text not in self.used and language in (languages or [language])]

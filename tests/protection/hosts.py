@@ -9,10 +9,10 @@ import os
 import shlex
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import sandbox
+from harness import POSTGRES_PROGRAMS, wait_until
 from network import Network
 from setting import DATA, LOGS, PATIENCE
 
@@ -28,15 +28,17 @@ def attempt(host, script, text=""):
 
 def sh(host, script, text=""):
     done = attempt(host, script, text)
-    assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}{(LOGS / 'all').read_text()[-3000:]}"
+    assert done.returncode == 0, f"{script}\n{done.stdout}{done.stderr}{end_of_log()}"
     return done.stdout
 
 
 def until(host, script):
-    deadline = time.monotonic() + PATIENCE
-    while attempt(host, script).returncode != 0:
-        assert time.monotonic() < deadline, sh(host, script)
-        time.sleep(0.2)
+    # At a failure, `sh` shows what the script says.
+    wait_until(lambda: script + sh(host, script), lambda: attempt(host, script).returncode == 0, PATIENCE, 0.2)
+
+
+def end_of_log():
+    return (LOGS / "all").read_text()[-3000:]
 
 
 def start(host, command):
@@ -51,7 +53,7 @@ def furnish(programs, fencegate):
     own = DATA / ".cargo/bin"
     own.mkdir(parents=True)
     (own / "fencegate").symlink_to(Path(fencegate).resolve())
-    path = [own, *Path("/usr/lib/postgresql").glob("*/bin"), "/usr/bin:/usr/sbin", *Path(programs).glob("minio-*/bin")]
+    path = [own, POSTGRES_PROGRAMS, "/usr/bin:/usr/sbin", *Path(programs).glob("minio-*/bin")]
     os.environ.clear()
     os.environ.update(PATH=":".join(map(str, path)), HOME=str(DATA))
     asyncio.run(NETWORK.build())

@@ -6,8 +6,10 @@ import socket
 import threading
 import time
 
-from hosts import AS_SERVER, attempt, main, sh, start, until
+from harness import wait_until
+from hosts import AS_SERVER, attempt, end_of_log, main, sh, start, until
 from network import Host
+from servers import postgres_in, serve
 from setting import DATA, LOGS
 
 
@@ -43,10 +45,7 @@ def log():
 
 
 def wait(condition):
-    deadline = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < deadline, log()[-3000:]
-        time.sleep(0.02)
+    wait_until(lambda: f"a step\n{end_of_log()}", condition, PATIENCE, 0.02)
 
 
 def listens(address, port=PORT):
@@ -336,12 +335,12 @@ class Postgres(Database):
 
 def postgres():
     make_secrets()
-    sh(HERE, f"{AS_SERVER} initdb --no-sync --no-locale -A trust -U gate {A}; cp -a {A} {B}")
-    tls = f"--ssl=on --ssl_cert_file={FOLDER}/cert.pem --ssl_key_file={FOLDER}/key.pem"
-    for address in [A, B]:
-        start(HERE, f"{AS_SERVER} postgres -D {address} -h {address} -p {PORT} -k '' {tls} --dynamic_shared_memory_type=mmap")
-    for address in [A, B]:
-        until(HERE, f"pg_isready -h {address} -p {PORT} -U gate")
+    tls = ["--ssl=on", f"--ssl_cert_file={FOLDER}/cert.pem", f"--ssl_key_file={FOLDER}/key.pem"]
+    servers = [postgres_in(address, "gate", *tls, host=HERE, address=address, port=PORT) for address in [A, B]]
+    servers[0].create("--no-locale")
+    sh(HERE, f"cp -a {A} {B}")
+    for server in servers:
+        serve(server)
     database = Postgres()
     gate = database.check("postgres")
 

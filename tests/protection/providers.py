@@ -10,7 +10,7 @@ from pathlib import Path
 
 from hosts import AS_SERVER, GATE, STORE, sh, start, until
 from init import PASSWORD
-from servers import MARIADB, start_mariadb
+from servers import MARIADB, postgres_in, serve, start_mariadb
 from setting import DATA
 
 A, B, C = (f"192.0.2.{number}" for number in [21, 22, 23])
@@ -45,19 +45,18 @@ class Postgres:
     """Only the provider is a superuser. The administrator may create databases and roles, and owns no file."""
 
     def __init__(self, provider_role, subject="db", name="db", tls=True, address=A):
-        sh(STORE, f"{AS_SERVER} initdb --no-sync --no-locale -E UTF8 -A trust -U provider pg")
-        (DATA / "store/pg/pg_hba.conf").write_text(f"local all all trust\nlocal replication all trust\nhost{'ssl' * tls} all all all scram-sha-256\n")
+        server = self.server("pg", address, tls)
+        access = f"local all all trust\nlocal replication all trust\nhost{'ssl' * tls} all all all scram-sha-256\n"
+        server.create("--no-locale", "-E", "UTF8", access=access)
         certify("pg/server", subject, name)
-        self.first = self.start("pg", address, tls)
+        serve(server)
         self.as_provider(f"{f'CREATE ROLE {provider_role};' * bool(provider_role)} CREATE USER admin CREATEDB CREATEROLE PASSWORD 'admin'")
         self.as_provider(f"CREATE USER job PASSWORD '{PASSWORD}'; CREATE USER nobody PASSWORD 'nobody'; CREATE DATABASE app OWNER job")
         self.as_provider("SET ROLE job; CREATE TABLE runs (who text)", "app")
 
     @staticmethod
-    def start(folder, address, tls=True):
-        server = start(STORE, f"{AS_SERVER} postgres -D {folder} --ssl={tls} -h {address} -k {DATA}/store/{folder} --dynamic_shared_memory_type=mmap")
-        until(STORE, f"pg_isready -h {DATA}/store/{folder}")
-        return server
+    def server(folder, address, tls=True):
+        return postgres_in(folder, "provider", f"--ssl={tls}", address=address, sockets=DATA / "store" / folder)
 
     @staticmethod
     def as_provider(sql, database="postgres", folder="pg"):
@@ -66,7 +65,7 @@ class Postgres:
     def fail_over(self):
         """A standby takes the name. The old primary lives on, but only reads."""
         sh(STORE, f"{AS_SERVER} pg_basebackup --no-sync -c fast -h {DATA}/store/pg -U provider -D standby; rm standby/.s.PGSQL*")
-        self.start("standby", B)
+        serve(self.server("standby", B))
         self.as_provider("ALTER SYSTEM SET default_transaction_read_only = on; SELECT pg_reload_conf()")
         point(B)
 

@@ -9,7 +9,7 @@ from accounts import ADDRESS, MariaDb, Postgres, Redis
 from hosts import AS_SERVER, GATE, JOB1, STORE, attempt, main, sh, start, until
 from init import PASSWORD, Steps
 from second_job import PUT, marks
-from servers import MARIADB, PSQL, start_mariadb, start_minio
+from servers import MARIADB, PSQL, postgres_in, serve, start_mariadb, start_minio
 from setting import DATA, PATIENCE
 
 FILE = DATA / "gate/fence.yaml"
@@ -148,12 +148,12 @@ def sessions():
     start(STORE, f"redis-server --port 6400 --protected-mode no --requirepass {PASSWORD}")
     sh(STORE, f"echo local replication all trust >> pg/pg_hba.conf; {PSQL} own -c 'SELECT pg_reload_conf()'")
     until(STORE, f"pg_basebackup -h {DATA} -U admin -D standby -R -c fast --no-sync")
-    start(STORE, f"{AS_SERVER} postgres -D standby -p 5440 -h '*' -k {DATA} --dynamic_shared_memory_type=mmap")
+    serve(postgres_in("standby", "admin", port=5440, address="*", sockets=DATA))
     sh(STORE, "mkdir second")
     start_mariadb("--port=3310 --read-only", "store/second")
     second = MARIADB.replace("store", "store/second")
     sh(STORE, second, f"CREATE DATABASE own; GRANT ALL ON own.* TO job IDENTIFIED BY '{PASSWORD}'")
-    until(STORE, "redis-cli -p 6400 PING && pg_isready -h store -p 5440")
+    until(STORE, "redis-cli -p 6400 PING")
     urls = [store.url for store in stores] + ["postgres://job@store:5440/own", "mysql://job@store:3310/own", "redis://store:6400"]
     assert resources(urls) == {"postgres/own", "mysql/own", "redis/keys", "redis_2/keys"}
     sh(STORE, f"{PSQL} own -p 5440 -c 'SELECT pg_promote()'; {second} -e 'SET GLOBAL read_only = 0'")

@@ -1,19 +1,30 @@
 """Starts real servers on the host of the stores."""
 
+from harness import Postgres
 from hosts import AS_SERVER, GATE, STORE, sh, start, until
-from setting import DATA
+from sandbox import NOT_AS_ROOT
+from setting import DATA, LOGS, PATIENCE
 
 MARIADB = f"MYSQL_PWD= mariadb --no-defaults -S {DATA}/store/socket -u root"
 PSQL = "psql -v ON_ERROR_STOP=1 -At -h /run/data -U admin -d"
 ACCESS = DATA / "store/pg/pg_hba.conf"
 
 
+def postgres_in(folder, admin, *options, host=STORE, **place):
+    options = [*options, "--dynamic_shared_memory_type=mmap"]
+    return Postgres(DATA / host.name / folder, admin, options=options, prefix=host.command(*NOT_AS_ROOT), **place)
+
+
+def serve(postgres):
+    postgres.start(LOGS / "all", PATIENCE)
+
+
 def start_postgres(database):
-    sh(STORE, f"{AS_SERVER} initdb --no-sync --no-locale -E UTF8 -A trust -U admin pg")
-    ACCESS.write_text("local all all trust\nhost all all all md5\n")
+    server = postgres_in("pg", "admin", "--ssl=on", address="*", sockets=DATA)
+    server.create("--no-locale", "-E", "UTF8", access="local all all trust\nhost all all all md5\n")
     sh(STORE, "openssl req -x509 -nodes -subj /CN=self-signed -keyout pg/server.key -out pg/server.crt")
-    start(STORE, f"{AS_SERVER} postgres -D pg --ssl=on -h '*' -k {DATA} --dynamic_shared_memory_type=mmap")
-    until(STORE, f"createdb -h {DATA} -U admin {database}")
+    serve(server)
+    sh(STORE, f"createdb -h {DATA} -U admin {database}")
 
 
 def start_minio(*buckets):

@@ -52,6 +52,8 @@ def folders(stage, snapshot):
             try:
                 gate.start(preexec_fn=fill_the_disk).stop(signal.SIGKILL)
             except AssertionError:
+                if gate.process.poll() is None:
+                    raise
                 print("left out: this program doesn't start on a full disk")
                 continue
         shutil.copyfile(stage.folder / name / "marks", snapshot / f"{gate.name}.marks")

@@ -9,31 +9,17 @@ import socketserver
 import subprocess
 import tempfile
 import threading
-import time
 from contextlib import ExitStack
 from pathlib import Path
+
+from harness import free_port, wait_until
 
 PATIENCE = 60
 
 
 def until(what, look):
     """Asks until `look` returns something. A server that doesn't listen yet counts as nothing."""
-    end = time.monotonic() + PATIENCE
-    while time.monotonic() < end:
-        try:
-            if found := look():
-                return found
-        except OSError:
-            pass
-        time.sleep(0.02)
-    raise TimeoutError(f"waited in vain for {what}")
-
-
-def free_port():
-    """The closed connection keeps the port for a minute, so that the system gives it to no other test."""
-    with socket.create_server(("127.0.0.1", 0)) as server, socket.create_connection(server.getsockname()):
-        server.accept()[0].close()
-        return server.getsockname()[1]
+    return wait_until(what, look, PATIENCE, 0.02, (OSError,))
 
 
 def ask(port, method, path, fields=None, body=None):

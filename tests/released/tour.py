@@ -14,7 +14,8 @@ from contextlib import suppress
 
 import configs
 import facts
-from stage import Gate, Stage, ask, connect, free_port, until
+from harness import free_port
+from stage import Gate, Stage, ask, connect, until
 
 # The log lines that say what happened to a resource or to the gate. The others are for people.
 RECORDS = ("raised", "refused", "observed:", "an operator has reset", "the store's answer", "listening", "ready")

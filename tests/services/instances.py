@@ -6,7 +6,6 @@ import signal
 import subprocess
 import sys
 import threading
-import time
 from contextlib import suppress
 from functools import cached_property
 from http.client import HTTPConnection
@@ -14,6 +13,7 @@ from urllib.parse import urlencode
 
 import servers
 import sources
+from harness import free_port, wait_until
 from install import JVM_OPTIONS
 from relay import Relay
 
@@ -82,18 +82,18 @@ class Shop:
 class Instance:
     def __init__(self, shop, database_port, redis_port, migrates=False, driver=None):
         self.shop, self.database_port, self.redis_port = shop, database_port, redis_port
-        self.port = servers.free_port(shop.pair.stack)
+        self.port = free_port()
         self.log = shop.site.folder / f"service-{self.port}.log"
         self.own = threading.local()
         process = self.start_spring(migrates, driver) if shop.pair.service == "spring" else self.start_django(migrates)
-        deadline = time.monotonic() + PATIENCE
-        while process.poll() is None and time.monotonic() < deadline:
+
+        def answers():
+            assert process.poll() is None, f"the service has not started:\n{self.end_of_log()}"
             with suppress(ConnectionError):
-                self.ask("/", "GET")
-                return
+                return self.ask("/", "GET")
             del self.own.connection
-            time.sleep(0.2)
-        raise AssertionError(f"the service has not started:\n{self.end_of_log()}")
+
+        wait_until(lambda: f"the service:\n{self.end_of_log()}", answers, PATIENCE, 0.2)
 
     def start_spring(self, migrates, driver):
         driver = driver or {"postgres": "postgresql", "mariadb": "mariadb"}[self.shop.pair.server]

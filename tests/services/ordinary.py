@@ -1,9 +1,9 @@
 """The checks in which no worker is paused."""
 
 import re
-import time
 
 import servers
+from harness import wait_until
 from instances import PATIENCE, Instance
 
 JDBC_DRIVERS = {"postgres": ["postgresql"], "mariadb": ["mariadb", "mysql"]}
@@ -63,9 +63,7 @@ def check_timeout(shop, instance):
     instance.expect(path, query="SELECT 2")
     status, text = instance.ask(path, query=sleep)
     assert status == 500 and re.search("canceling statement|max_statement_time|cancelled due to timeout", text), f"{status} {text}"
-    deadline = time.monotonic() + PATIENCE
-    while any(sleep in query for query, in shop.sql(RUNNING[shop.pair.server])):
-        assert time.monotonic() < deadline, "the slow statement runs on"
-        time.sleep(0.1)
+    running = RUNNING[shop.pair.server]
+    wait_until("the end of the slow statement", lambda: not any(sleep in query for query, in shop.sql(running)), PATIENCE, 0.1)
     instance.expect(path, query="SELECT 2")
     assert shop.paid([order]) == {order: 3}

@@ -14,6 +14,7 @@ import time
 import debian
 import images
 from checks import check, expect
+from harness import wait_until
 from hosts import GATE, sh, until
 from machine import boot
 
@@ -157,9 +158,7 @@ def assert_dies_in_a_pause(example):
 
 def assert_wait(example, killed_at):
     [promised] = map(int, re.findall(r"waits until (\d+) s after", example.head))
-    while example.put(35) != "200":
-        assert time.monotonic() - killed_at < 3 * promised, "the new holder is still refused"
-        time.sleep(1)
+    wait_until("the new holder's write", lambda: example.put(35) == "200", killed_at + 3 * promised - time.monotonic(), 1)
     waited = time.monotonic() - killed_at
     assert waited >= promised, f"the new holder wrote {waited:.0f} s after the kill"
     expect(example.put(34), "412")

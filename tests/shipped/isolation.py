@@ -7,9 +7,10 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from contextlib import contextmanager
 from pathlib import Path
+
+from harness import wait_until
 
 # Each process in this chain dies with its parent.
 ENTER = "setpriv --pdeathsig=KILL unshare --net --mount --pid --ipc --uts --cgroup --mount-proc --kill-child"
@@ -54,9 +55,6 @@ def in_cgroup(cgroup, command):
 
 
 def remove(cgroup):
-    deadline = time.monotonic() + 60
-    while "populated 1" in (cgroup / "cgroup.events").read_text():
-        assert time.monotonic() < deadline, f"{cgroup} still has processes"
-        time.sleep(0.1)
+    wait_until(f"the end of all processes in {cgroup}", lambda: "populated 1" not in (cgroup / "cgroup.events").read_text(), 60, 0.1)
     for folder, _, _ in os.walk(cgroup, topdown=False):
         os.rmdir(folder)

@@ -6,10 +6,10 @@ Outside, that folder is `Machine.folder`.
 
 import shutil
 import subprocess
-import time
 from pathlib import Path
 
 import debian
+from harness import wait_until
 from hosts import NETWORK, attempt, until
 from isolation import in_cgroup
 from setting import DATA, LOGS, PATIENCE, SCRATCH
@@ -81,10 +81,11 @@ class Machine:
             self.nspawn = subprocess.Popen(in_cgroup(self.cgroup, words), stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def wait_for_boot(self):
-        deadline = time.monotonic() + PATIENCE
-        while not (self.cgroup / "payload/init.scope").exists():
-            assert self.nspawn.poll() is None and time.monotonic() < deadline, (LOGS / "all").read_text()
-            time.sleep(0.2)
+        def has_init():
+            assert self.nspawn.poll() is None, (LOGS / "all").read_text()
+            return (self.cgroup / "payload/init.scope").exists()
+
+        wait_until(lambda: f"systemd\n{(LOGS / 'all').read_text()}", has_init, PATIENCE, 0.2)
         until(self, "systemctl is-active multi-user.target")
 
 

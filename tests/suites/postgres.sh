@@ -8,6 +8,7 @@ set -euo pipefail
 gate=$1
 work=$2
 home=/usr/lib/postgresql/15
+here=$(realpath "$(dirname "$0")")
 
 main() {
     # The server reads and writes files of the tests, and its user may have no access to the repository.
@@ -15,10 +16,8 @@ main() {
     trap clean_up EXIT
     cd "$folder"
     prepare
-    read -r server_port gate_port admin_port < <(free_ports)
-    unprivileged "$home/bin/initdb" -D data -U postgres -A trust -E UTF8 --no-locale --no-sync >"$work/initdb.log"
-    unprivileged "$home/bin/pg_ctl" start -s -D data -l server.log \
-        -o "-h 127.0.0.1 -p $server_port -k '' -c fsync=off -c max_prepared_transactions=2"
+    read -r server_port gate_port admin_port < <(python3 "$here/harness/ports.py" 3)
+    start_server
     start_gate
     regress direct "$server_port"
     PGOPTIONS="-c fencegate.token=34" regress token "$gate_port"
@@ -32,6 +31,16 @@ prepare() {
     cc -shared -fPIC -fwrapv -D_GNU_SOURCE -I "$work/headers/usr/include/postgresql/15/server" \
         -o regress/regress.so regress/regress.c
     [ "$EUID" -ne 0 ] || chown -R nobody .
+}
+
+start_server() {
+    PYTHONPATH=$here python3 -B -c "
+from pathlib import Path
+from harness import Postgres
+options = ['--fsync=off', '--max_prepared_transactions=2']
+server = Postgres(Path('data').resolve(), 'postgres', $server_port, options, programs=Path('$home/bin'))
+server.create('-E', 'UTF8', '--no-locale')
+server.start(Path('server.log'), 60)"
 }
 
 start_gate() {
@@ -72,12 +81,6 @@ regress() {
 
 query_with_token() {
     PGOPTIONS="-c fencegate.token=$1" "$home/bin/psql" -XAt -h 127.0.0.1 -p "$gate_port" -U postgres -c 'SELECT 1' 2>&1
-}
-
-free_ports() {
-    python3 -c 'import socket
-sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(3)]
-print(*(each.getsockname()[1] for each in sockets))'
 }
 
 # PostgreSQL refuses to run as root.

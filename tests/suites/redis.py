@@ -18,6 +18,8 @@ import threading
 import time
 import xml.etree.ElementTree
 
+from harness import free_port, wait_until
+
 RUNNING = set()
 HERE = pathlib.Path(__file__).resolve().parent
 RUN_SECONDS_MAX = 2400
@@ -188,7 +190,7 @@ def run(name, way, args, only=None, label=None):
             (folder / "gate.yaml").write_text(config)
             gate = [args.gate, "serve", "-c", folder / "gate.yaml"]
             others.append(processes.enter_context(process(folder, folder / "gate.log", gate)))
-        wait_for(port)
+        wait_until(f"a server at port {port}", lambda: answers(port), START_SECONDS_MAX, tolerate=(OSError,))
         started = time.monotonic()
         found = SUITES[name][0](folder, port, way, args, only)
         print(f"{name} {label or way}: {time.monotonic() - started:.0f} s, log {folder}/suite.log", flush=True)
@@ -215,7 +217,7 @@ def redis_suite(folder, port, way, args, only):
         fence = connected.replace("\n", '\n    puts -nonewline $fd "FENCE 1\\r\\n"; flush $fd; gets $fd\n', 1)
         client.write_text(text.replace(connected, fence))
     # The suite looks for free ports from this port on.
-    command = ["./runtest", "--host", "127.0.0.1", "--port", str(port), "--baseport", str(free_port(30000))]
+    command = ["./runtest", "--host", "127.0.0.1", "--port", str(port), "--baseport", str(30000 + free_port() % 20000)]
     # Some slow tests need the process id of the server. The other tests take some minutes.
     command += ["--tags", "-slow", "--durable", "--dont-clean"]
     for test in only or []:
@@ -335,24 +337,11 @@ def end_all(*_signal):
     os._exit(130)
 
 
-def free_port(start=None):
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port = probe.getsockname()[1]
-    # With `start`, the caller needs several free ports in a row.
-    return port if start is None else start + port % 20000
-
-
-def wait_for(port):
-    end = time.monotonic() + START_SECONDS_MAX
-    while time.monotonic() < end:
-        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port), 1) as probe:
-            probe.settimeout(5)
-            probe.sendall(b"PING\r\n")
-            if probe.recv(7) == b"+PONG\r\n":
-                return
-        time.sleep(0.05)
-    raise RuntimeError(f"no server answers at port {port}")
+def answers(port):
+    with socket.create_connection(("127.0.0.1", port), 1) as probe:
+        probe.settimeout(5)
+        probe.sendall(b"PING\r\n")
+        return probe.recv(7) == b"+PONG\r\n"
 
 
 SUITES = {

@@ -7,18 +7,15 @@ from contextlib import suppress
 from pathlib import Path
 from signal import SIGINT, SIGKILL, SIGSTOP
 
-from process import Failure, call, insist
+import harness
+from process import Failure, insist
 from sandbox import NOT_AS_ROOT
 from setting import DATA
 
 from stores.sql import ADMIN, LATCH, SqlClient, SqlStore, error
 from stores.store import SERVER_PORT
 
-FOLDER = DATA / "postgres"
 SETTINGS = {
-    "port": SERVER_PORT,
-    "listen_addresses": "*",
-    "unix_socket_directories": "",
     "max_connections": 300,
     "shared_buffers": "16MB",
     "max_wal_size": "64MB",
@@ -79,7 +76,7 @@ class PostgresClient(SqlClient):
 
 class Postgres(SqlStore):
     name = "postgres"
-    programs = ("initdb", "postgres")
+    programs = (str(harness.POSTGRES_PROGRAMS / "postgres"),)
     port = 5433
     families = ("postgres_orders/",)
     client_kind = PostgresClient
@@ -89,11 +86,10 @@ class Postgres(SqlStore):
     stop_signal = SIGINT
 
     async def start_server(self) -> None:
-        await call([*NOT_AS_ROOT, "initdb", "--no-sync", "--no-locale", "-A", "trust", "-U", ADMIN, str(FOLDER)])
-        (FOLDER / "pg_hba.conf").write_text("host all all all trust\n")
-        await self.serve(
-            *NOT_AS_ROOT, "postgres", "-D", str(FOLDER), *(f"--{key}={value}" for key, value in SETTINGS.items())
-        )
+        options = [f"--{key}={value}" for key, value in SETTINGS.items()]
+        server = harness.Postgres(DATA / "postgres", ADMIN, SERVER_PORT, options, address="*", prefix=NOT_AS_ROOT)
+        await asyncio.to_thread(server.create, "--no-locale", access="host all all all trust\n")
+        await self.serve(*server.command())
         await insist(self.ping)
         await self.administer(SCHEMA, *LATCH, self.counters(), *(f"CREATE USER {user} SUPERUSER" for user in self.users()))
 

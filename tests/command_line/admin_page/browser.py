@@ -7,7 +7,8 @@ import select
 import shutil
 import signal
 import subprocess
-import time
+
+from harness import wait_until
 
 PATIENCE = 90
 LOOKS = [("phone", 390, "light"), ("dark", 1024, "dark"), ("light", 1280, "light")]
@@ -16,11 +17,7 @@ FLAGS = """--headless --disable-gpu --disable-quic --no-first-run --disable-back
 
 
 def until(condition, describe):
-    deadline = time.monotonic() + PATIENCE
-    while not (found := condition()):
-        assert time.monotonic() < deadline, f"waited in vain for {describe()}"
-        time.sleep(0.03)
-    return found
+    return wait_until(describe, condition, PATIENCE, 0.03)
 
 
 class Browser:

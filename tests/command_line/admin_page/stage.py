@@ -10,6 +10,7 @@ import subprocess
 import threading
 
 from browser import PATIENCE, until
+from harness import free_port
 
 TOKEN = "the-admin-token-of-this-test"
 # Nothing listens on port 1.
@@ -67,19 +68,12 @@ class Stage:
         self.program, self.folder, self.cleanup = program, pathlib.Path(folder), cleanup
         backend = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Backend)
         threading.Thread(target=backend.serve_forever, daemon=True).start()
-        self.ports = {name: self.reserve_port() for name in ("admin", "http", "redis", "postgres", "mysql", "tcp")}
+        self.ports = {name: free_port() for name in ("admin", "http", "redis", "postgres", "mysql", "tcp")}
         (self.folder / "token").write_text(TOKEN)
         (self.folder / "fencegate.yaml").write_text(CONFIG % dict(self.ports, folder=folder, backend=backend.server_port))
         self.spawn("redis-server", "--port", "0", "--unixsocket", f"{folder}/redis", "--save", "")
         until((self.folder / "redis").exists, lambda: "Redis")
         self.start_gate()
-
-    def reserve_port(self):
-        """The socket stays bound and doesn't listen: the gate can use the port, and no other test gets it."""
-        reserved = self.cleanup.enter_context(socket.socket())
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        reserved.bind(("127.0.0.1", 0))
-        return reserved.getsockname()[1]
 
     def spawn(self, *command):
         process = subprocess.Popen(command, cwd=self.folder, stdout=subprocess.DEVNULL)

@@ -17,6 +17,7 @@ from fencegate import Fences, LockNotTakenError
 from fencegate.kazoo import KazooLocks
 from fencegate.redis import RedisLocks
 from fencegate.redis._renewals import Renewals
+from harness import free_port
 from kazoo.client import KazooClient
 from programs import IS_LONG, PROGRAMS
 from redis.backoff import NoBackoff
@@ -80,7 +81,8 @@ def test_zookeeper_lock_fits_hold(world, monkeypatch):
 
 @pytest.mark.skipif(not IS_LONG, reason="needs FENCEGATE_LONG=1")
 async def test_cluster_has_the_counters_of_hold(world):
-    port, bus = servers.free_port(world.stack), servers.free_port(world.stack)
+    port = free_port()
+    bus = free_port()
     node = redis.Redis("127.0.0.1", port)
     options = ["--cluster-enabled", "yes", "--cluster-port", bus, "--cluster-announce-ip", "127.0.0.1", "--save", ""]
     world.serve("cluster", [PROGRAMS["redis-server"], "--bind", "127.0.0.1", "--port", port, *options], node.ping)

@@ -18,6 +18,7 @@ import redis
 import servers
 from fencegate import FencedError, Reason
 from fencegate.redis import RedisLocks
+from harness import free_port
 
 README = (Path(__file__).resolve().parents[3] / "clients/python/README.md").read_text()
 
@@ -41,13 +42,13 @@ class World(servers.Site):
         self.port |= {(store, "relay"): self.run_in_thread(relay) for store, relay in self.relays.items()}
 
     def serve_gate(self, name, text):
-        admin = f"127.0.0.1:{servers.free_port(self.stack)}"
+        admin = f"127.0.0.1:{free_port()}"
         (self.folder / f"{name}.yaml").write_text(text + f'admin: {{ bind: "{admin}" }}\nstore: {{ kind: file, path: {name} }}\n')
         web = build_opener(ProxyHandler({}))
         self.serve(name, [self.program, "serve", "-c", f"{name}.yaml"], lambda: web.open(f"http://{admin}/readyz").close(), user={})
 
     def listener(self, store, way):
-        port = self.port[store, way] = servers.free_port(self.stack)
+        port = self.port[store, way] = free_port()
         scheme = "http" if store in ("http", "s3") else "tcp"
         return f"""  - name: {store}-{way}
     bind: "127.0.0.1:{port}"

@@ -1,15 +1,16 @@
 """Real stores that can be frozen and killed, and the configuration of their gates."""
 
 import os
+import shlex
 import signal
 import subprocess
-import time
-from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
+from harness import Postgres, wait_until
 from job import CLIENTS
 from sandbox import NOT_AS_ROOT
-from setting import PATIENCE
+from setting import DATA, PATIENCE
 
 # The sandbox has its own network.
 STORE_PORT = 7000
@@ -22,16 +23,16 @@ http {{ access_log off; {" ".join(f"{kind}_temp_path temp;" for kind in ("client
 MARIADB = "--no-defaults --datadir=$PWD/db --tmpdir=$PWD --innodb-log-file-size=4M --innodb-buffer-pool-size=8M"
 USERS = "--user job on '>secret' '~*' +@all --user reader on '>secret' '~*' +@all"
 REDIS = f"redis-server --port {STORE_PORT} --appendonly yes --appendfsync always {USERS}"
+POSTGRES = Postgres(DATA / "db", "job", STORE_PORT, ["-F", "-B", "128", "--dynamic_shared_memory_type=mmap"], "localhost", prefix=[])
 INSTALL = {
     "http": f"echo '{NGINX}' > nginx.conf",
-    "postgres": "initdb --no-sync --no-locale -A trust -U job db && echo 'CREATE TABLE t (name text)' | postgres --single -D db postgres",
     "mysql": f"mkdir db && echo 'CREATE DATABASE app;\nCREATE TABLE app.t (name text);' | mariadbd {MARIADB} --bootstrap",
 }
 START = {
     "http": "nginx -p $PWD -e stderr -c nginx.conf",
     "redis": REDIS,
     "tcp": REDIS,
-    "postgres": f"postgres -D db -F -B 128 -p {STORE_PORT} -k '' --dynamic_shared_memory_type=mmap",
+    "postgres": shlex.join(POSTGRES.command()),
     "mysql": f"mariadbd {MARIADB} --port={STORE_PORT} --socket=$PWD/socket --skip-grant-tables --skip-name-resolve",
 }
 RULES = {
@@ -79,17 +80,13 @@ class Server:
 
 
 def until(is_so, what):
-    deadline = time.monotonic() + PATIENCE
-    while True:
-        with suppress(Exception):
-            if is_so():
-                return
-        assert time.monotonic() < deadline, f"waited in vain for {what}\n{Path('log').read_text()[-2000:]}"
-        time.sleep(0.03)
+    wait_until(lambda: f"{what}\n{Path('log').read_text()[-2000:]}", is_so, PATIENCE, 0.03, (Exception,))
 
 
 def install(protocol):
     Path("secret").write_text("secret")
+    if protocol == "postgres":
+        replace(POSTGRES, prefix=NOT_AS_ROOT).create("--no-locale", sql="CREATE TABLE t (name text)\n")
     subprocess.run([*NOT_AS_ROOT, "sh", "-c", INSTALL.get(protocol, "true")], stdout=subprocess.DEVNULL, check=True)
 
 

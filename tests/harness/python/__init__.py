@@ -1,0 +1,7 @@
+"""What the Python suites share. The folder of a suite has a link `harness` to this one, so the import needs no path."""
+
+from .ports import free_port
+from .postgres import POSTGRES_PROGRAMS, Postgres
+from .waiting import wait_until
+
+__all__ = ["POSTGRES_PROGRAMS", "Postgres", "free_port", "wait_until"]
