@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 
@@ -11,6 +11,7 @@ use tempfile::{NamedTempFile, TempDir};
 
 use crate::configs::PASSWORD;
 use crate::options::is_selected;
+use crate::postgres::{Postgres, newest_programs};
 use crate::process::{Process, attempt, free_port, is_root, output, wait_until};
 use crate::proxy::{Proxy, Setup};
 use crate::table::Table;
@@ -133,7 +134,7 @@ fn pgbench(proxy: &Proxy, (name, clients, queries, sql): Case, token: u32, scrip
         "-n -h 127.0.0.1 -p {} -U me -M {mode} -c {clients} -t {queries} -f",
         proxy.port
     );
-    let mut command = Command::new(postgres_program("pgbench"));
+    let mut command = Command::new(newest_programs().join("pgbench"));
     command.args(options.split(' ')).arg(script).arg("postgres");
     command.env("PGPASSWORD", PASSWORD);
     command.env("PGOPTIONS", format!("-c fencegate.token={token}"));
@@ -162,15 +163,13 @@ fn mariadb(proxy: &Proxy, (_, clients, queries, sql): Case, token: u32, script: 
 
 /// `method` is how the server checks passwords.
 pub fn start_postgres(port: u16, folder: &Path, method: &str) -> Process {
-    let command = |name, options: &str| server_command(postgres_program(name), options, folder);
-    fs::write(folder.join("password"), PASSWORD).unwrap();
-    output(&mut command(
-        "initdb",
-        &format!("-D data -U me -A {method} --pwfile password --no-sync"),
-    ));
-    let address = format!("-h 127.0.0.1 -p {port}");
-    let server = Process::listening(command("postgres", &address).args(["-D", "data", "-k", ""]), port);
-    wait_until("PostgreSQL", || attempt(&mut command("pg_isready", &address)).0);
+    let postgres = Postgres {
+        programs: newest_programs(),
+        unprivileged,
+    };
+    postgres.create(folder, "me", PASSWORD, method, "");
+    let server = Process::listening(postgres.server(folder, port).current_dir(folder), port);
+    wait_until("PostgreSQL", || postgres.is_ready(port));
     server
 }
 
@@ -184,17 +183,18 @@ pub fn start_mariadb(port: u16, folder: &Path) -> Process {
     let options = format!(
         "--no-defaults --datadir={path}/data --tmpdir={path} --innodb-log-file-size=8M --skip-name-resolve"
     );
-    output(server_command("/usr/bin/mariadb-install-db", &options, folder).arg("--skip-test-db"));
+    let mut install = unprivileged("/usr/bin/mariadb-install-db");
+    output(
+        install
+            .args(options.split(' '))
+            .arg("--skip-test-db")
+            .current_dir(folder),
+    );
     let options = format!(
         "{options} --bind-address=127.0.0.1 --port={port} --socket={path}/socket --init-file={path}/users.sql"
     );
-    Process::listening(&mut server_command("/usr/sbin/mariadbd", &options, folder), port)
-}
-
-fn postgres_program(name: &str) -> PathBuf {
-    let versions = fs::read_dir("/usr/lib/postgresql").expect("`.ci/setup` has installed PostgreSQL");
-    let newest = versions.map(|entry| entry.unwrap().path()).max();
-    newest.unwrap().join("bin").join(name)
+    let mut server = unprivileged("/usr/sbin/mariadbd");
+    Process::listening(server.args(options.split(' ')).current_dir(folder), port)
 }
 
 /// Not in `/tmp`, because that may be in memory, where a commit costs nothing.
@@ -207,9 +207,8 @@ pub fn server_folder() -> TempDir {
 }
 
 /// A command that doesn't run as root, because the databases refuse that.
-fn server_command(program: impl AsRef<Path>, options: &str, folder: &Path) -> Command {
-    let mut command = Command::new(program.as_ref());
-    command.args(options.split(' ')).current_dir(folder);
+fn unprivileged(program: &str) -> Command {
+    let mut command = Command::new(program);
     if is_root() {
         command.uid(NOBODY).gid(NOBODY);
     }

@@ -30,6 +30,8 @@ mod http1;
 mod listing;
 mod logins;
 mod options;
+#[path = "../../tests/harness/postgres.rs"]
+mod postgres;
 mod process;
 mod proxy;
 mod redis;

@@ -1,12 +1,22 @@
 //! Starts and stops child processes, and reads their processor time and memory.
 
-use std::collections::BTreeSet;
+#[allow(dead_code, reason = "the benches use only a part")]
+#[path = "../../tests/harness/poll.rs"]
+pub mod poll;
+#[allow(dead_code, reason = "the benches use only a part")]
+#[path = "../../tests/harness/ports.rs"]
+mod ports;
+
 use std::fs::{self, File};
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
+
+pub use self::ports::free_port;
+
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// A process that is killed on drop.
 pub struct Process {
@@ -122,27 +132,12 @@ pub fn attempt(command: &mut Command) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&text).into())
 }
 
-pub fn wait_until(event: &str, mut has_happened: impl FnMut() -> bool) {
-    let end = Instant::now() + Duration::from_secs(60);
-    while !has_happened() {
-        assert!(Instant::now() < end, "waited too long for {event}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+pub fn wait_until(event: &str, has_happened: impl FnMut() -> bool) {
+    let is_in_time = poll::becomes_true(PATIENCE, Duration::from_millis(10), has_happened);
+    assert!(is_in_time, "waited too long for {event}");
 }
 
 pub fn is_root() -> bool {
     // SAFETY: the call has no arguments.
     unsafe { libc::geteuid() == 0 }
-}
-
-/// Never the same port twice, because the server that got it may not listen yet.
-pub fn free_port() -> u16 {
-    static GIVEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    loop {
-        let socket = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let port = socket.local_addr().unwrap().port();
-        if GIVEN.lock().insert(port) {
-            return port;
-        }
-    }
 }

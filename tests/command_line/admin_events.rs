@@ -5,7 +5,7 @@ use std::io;
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use crate::harness::gate::{Ask, Conn, Gate, PATIENCE, Pki, Setup, Stub, ask, start_with};
+use crate::harness::gate::{Ask, Conn, Gate, Pki, Setup, Stub, ask, start_with, wait_until};
 use fencegate::observe::events::{FOLLOWERS_MAX, KEPT_MAX, REFUSALS_PER_SECOND_MAX};
 use rustls::ClientConfig;
 use serde_json::{Value, json};
@@ -649,9 +649,7 @@ fn streams_are_bounded_and_leave_the_rest_of_the_address_alone() {
     );
     assert_eq!(ask("GET", "/readyz").send(gate.admin).status, 200);
     open.pop();
-    let end = std::time::Instant::now() + PATIENCE;
-    while !one_more().starts_with("HTTP/1.1 200 ") {
-        assert!(std::time::Instant::now() < end, "the closed stream still counts");
-        std::thread::sleep(std::time::Duration::from_millis(5)); // before the next try
-    }
+    wait_until("the place of the closed stream", || {
+        one_more().starts_with("HTTP/1.1 200 ")
+    });
 }

@@ -2,10 +2,9 @@
 
 use std::net::TcpStream;
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
 use crate::harness::backends::installed;
-use crate::harness::gate::{Gate, PATIENCE, Pki, Setup, Stub, ask};
+use crate::harness::gate::{Gate, Pki, Setup, Stub, ask, wait_until};
 use fencegate::config::Problem;
 use fencegate::protocols;
 
@@ -229,7 +228,7 @@ fn the_command_line_shows_its_certificate_and_asks_for_the_gates() {
     assert!(stdout_of_success(&fences(&by_config)).contains("34"));
     // The certificate has another name than the address, so the client needs --server-name.
     pki.issue("server", &["gate.internal"]);
-    poll_until(|| !fences(&whole).status.success());
+    wait_until("the refusal", || !fences(&whole).status.success());
     let named = [&whole[..], &["--server-name", "gate.internal"]].concat();
     assert!(stdout_of_success(&fences(&named)).contains("34"));
     assert_failed(&fences(&whole), 1, "no TLS with localhost");
@@ -271,14 +270,4 @@ fn a_client_that_never_shakes_hands_does_not_hold_up_the_stop() {
     let _silent = TcpStream::connect(("127.0.0.1", gate.admin)).unwrap();
     assert_eq!(curl(&gate, &pki, "localhost", "/readyz", &[]).0, "200 1.1");
     assert_eq!(gate.stop(), Some(0));
-}
-
-/// Checks `condition` every 50 ms until it is true.
-#[track_caller]
-fn poll_until(condition: impl Fn() -> bool) {
-    let end = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < end, "the condition never became true");
-        std::thread::sleep(Duration::from_millis(50));
-    }
 }

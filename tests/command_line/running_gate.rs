@@ -5,7 +5,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
-use crate::harness::gate::{Gate, Pki, Setup, Stub, free_ports, program, put, start_with, wait_until};
+use crate::harness::gate::{Gate, Pki, Setup, Stub, program, put, start_with, wait_until};
+use crate::harness::ports::free_port;
 
 #[test]
 fn a_refused_edit_does_not_hide_the_gate() {
@@ -20,7 +21,7 @@ fn a_refused_edit_does_not_hide_the_gate() {
         good.replace("resource:", "resourse:"),
         good.replace(&pki.show("token"), &pki.show("missing")),
         good.replace("./data", "\"${NOT_SET}\""),
-        with_admin_port(&gate, free_ports().0),
+        with_admin_port(&gate, free_port()),
         good.replace("token_file", &format!("{}, token_file", pki.listener("server"))),
     ];
     for edit in edits {
@@ -147,7 +148,8 @@ impl Shared {
     /// `written` gives the text for the admin port. It tries again if another process has taken a port.
     fn start_with(&self, name: &str, written: impl Fn(u16) -> String) -> Started {
         let started = (0..20).find_map(|_| {
-            let (port, admin) = free_ports();
+            let port = free_port();
+let admin = free_port();
             let text = format!(
                 "version: 1\nstore: {{ path: \"{}/{name}\" }}\nadmin: {{ bind: \"127.0.0.1:{}\" }}\nlisteners:\n\
                  - {{ name: store, bind: \"127.0.0.1:{port}\", upstream: {{ url: \"http://127.0.0.1:{}\", settle_after: 2s }}, \

@@ -10,6 +10,7 @@ pub mod locks;
 pub mod pages;
 pub mod poll;
 pub mod ports;
+pub mod postgres;
 pub mod preload;
 pub mod processes;
 pub mod programs;

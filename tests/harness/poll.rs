@@ -1,22 +1,42 @@
-//! Waits for a state that announces itself by no event.
+//! Waits for a state that announces itself by no event. The benches include this file too.
 
 use std::time::{Duration, Instant};
 
 /// How long a server may need to start. Some compute for many seconds, and share the cores with all other tests.
 pub const START_MAX: Duration = Duration::from_secs(180);
+/// The longest pause between two looks, unless the caller must notice a change sooner.
+pub const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-/// Calls `look` until it returns a value. The pauses grow, because a look often costs a request or a process.
-#[track_caller]
-pub fn poll<T>(what: &str, patience: Duration, mut look: impl FnMut() -> Option<T>) -> T {
+/// Calls `attempt` until it succeeds, or returns its last error. The pauses grow, because an attempt often costs a
+/// request or a process.
+pub fn retry<T, E>(
+    patience: Duration,
+    pause_max: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> Result<T, E> {
     let began = Instant::now();
     loop {
-        // Only a look that began after the end counts as the last one.
+        // Only an attempt that began after the end counts as the last one.
         let is_last = began.elapsed() >= patience;
-        if let Some(seen) = look() {
-            return seen;
+        let result = attempt();
+        if result.is_ok() || is_last {
+            return result;
         }
-        assert!(!is_last, "waited for {what} in vain");
-        std::thread::sleep((began.elapsed() / 4).clamp(Duration::from_millis(2), Duration::from_millis(100)));
+        std::thread::sleep((began.elapsed() / 4).max(Duration::from_millis(2)).min(pause_max));
+    }
+}
+
+#[must_use]
+pub fn becomes_true(patience: Duration, pause_max: Duration, mut is: impl FnMut() -> bool) -> bool {
+    retry(patience, pause_max, || is().then_some(()).ok_or(())).is_ok()
+}
+
+/// Calls `look` until it returns a value.
+#[track_caller]
+pub fn poll<T>(what: &str, patience: Duration, mut look: impl FnMut() -> Option<T>) -> T {
+    match retry(patience, PAUSE_MAX, || look().ok_or(())) {
+        Ok(seen) => seen,
+        Err(()) => panic!("waited for {what} in vain"),
     }
 }
 

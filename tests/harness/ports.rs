@@ -1,4 +1,4 @@
-//! Ports that belong to one test until its thread ends.
+//! Ports that belong to one test until its thread ends. The benches include this file too.
 
 use std::cell::RefCell;
 use std::io::ErrorKind;

@@ -3,8 +3,9 @@
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use super::poll::becomes_true;
 use super::programs::installed;
 
 /// A command whose process is killed when the calling thread ends, also if the test program is killed.
@@ -30,10 +31,8 @@ pub fn try_signal(pid: i32, signal: i32) -> bool {
     // SAFETY: `kill` uses no memory of this process.
     let is_sent = unsafe { libc::kill(pid, signal) == 0 };
     // One thread gets SIGSTOP. The others run on until that thread has had its turn.
-    let end = Instant::now() + Duration::from_secs(5);
-    while signal == libc::SIGSTOP && has_active_thread(pid) && Instant::now() < end {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    let has_stopped = || signal != libc::SIGSTOP || !has_active_thread(pid);
+    let _may_be_in_the_kernel = becomes_true(Duration::from_secs(5), Duration::from_millis(1), has_stopped);
     is_sent
 }
 

@@ -3,7 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::gate::{self, Conn, Gate, RULE, Setup, Stub, ask, head, put, rule_with, start_with};
+use crate::harness::gate::{
+    Conn, Gate, RULE, Setup, Stub, ask, head, put, rule_with, start_with, wait_until,
+};
 
 fn settling(settle_after: &str) -> (Stub, Gate) {
     start_with(Setup::default().settle_after(settle_after))
@@ -175,10 +177,9 @@ fn during_the_wait_a_raise_that_waits_too_long_gets_503_and_goes_on_by_itself() 
     gate.start();
     gate.send(put("/orders/1", 34)).is(503, "draining");
     gate.send(put("/orders/1", 33)).is(412, "stale-token");
-    let end = Instant::now() + gate::PATIENCE;
-    while gate.send(put("/orders/1", 34)).status == 503 {
-        assert!(Instant::now() < end);
-    }
+    wait_until("the end of the wait", || {
+        gate.send(put("/orders/1", 34)).status != 503
+    });
 }
 
 // ---- S10: how long a raise waits
@@ -262,7 +263,7 @@ fn a_stop_waits_for_what_is_in_flight() {
     stub.wait_for_head(5);
     gate.signal(libc::SIGTERM);
     gate.wait_for_log("stopping");
-    gate::wait_until("a closed listener", || Conn::try_open(gate.port).is_err());
+    wait_until("a closed listener", || Conn::try_open(gate.port).is_err());
     upload.send("i");
     let reply = upload.reply();
     assert_eq!(reply.is_ok().field("connection"), Some("close"));
@@ -379,10 +380,9 @@ fn with_the_store_full_equal_tokens_go_on_raises_get_503_and_it_recovers_by_itse
     gate.send(ask("GET", "/orders/1")).is_ok();
     assert_eq!(stub.tokens(), [33]);
     gate.limit_files(None);
-    let end = Instant::now() + gate::PATIENCE;
-    while gate.send(put("/orders/1", 34)).status == 503 {
-        assert!(Instant::now() < end, "the store does not recover: {}", gate.log());
-    }
+    wait_until("the store's recovery", || {
+        gate.send(put("/orders/1", 34)).status != 503
+    });
     gate.send(put("/users/1", 7)).is_ok();
     gate.kill();
     gate.start();
@@ -423,10 +423,9 @@ fn a_bound_on_the_size_of_files_refuses_raises_and_ends_nothing() {
     assert!(refused.is_some(), "all raises fit into the file");
     gate.send(put("/orders/1", 33)).is_ok();
     gate.limit_files(None);
-    let end = Instant::now() + gate::PATIENCE;
-    while gate.send(put("/orders/1", 34)).status == 503 {
-        assert!(Instant::now() < end, "the store does not recover: {}", gate.log());
-    }
+    wait_until("the store's recovery", || {
+        gate.send(put("/orders/1", 34)).status != 503
+    });
     gate.kill();
     gate.start();
     gate.send(put("/orders/1", 33)).is(412, "stale-token");

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Conn, Gate, PATIENCE, Setup, ask, head, is_long_run, put, start_with};
+use crate::harness::poll::becomes_true;
 use crate::harness::ports::FILES_MAX;
 use socket2::{Domain, Socket, Type};
 
@@ -245,11 +246,10 @@ fn no_more_wait_than_max_waiting_and_the_others_are_told_at_once() {
         conn.send(put("/orders/1", 34).bytes());
     }
     let refused = || gate.decided("bucket", "unavailable");
-    let end = Instant::now() + PATIENCE;
-    while refused() < (ALL - MAX) as f64 {
-        assert!(Instant::now() < end, "only {} requests were refused", refused());
-        std::thread::sleep(Duration::from_millis(10));
-    }
+    let are_refused = becomes_true(PATIENCE, Duration::from_millis(10), || {
+        refused() >= (ALL - MAX) as f64
+    });
+    assert!(are_refused, "only {} requests were refused", refused());
     // Requests that don't wait are still accepted. A raise must wait at least for the store of the marks, so
     // it is refused.
     gate.send(put("/users/1", 1)).is_ok();

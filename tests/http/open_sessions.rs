@@ -6,7 +6,8 @@ use std::net::TcpStream;
 use std::process::Command;
 
 use crate::harness::gate::sessions::{self, BY_TLV, Backend, End, Manners};
-use crate::harness::gate::{Conn, Front, Gate, Setup, Stub, free_ports, program, put, rule_with};
+use crate::harness::gate::{Conn, Front, Gate, Setup, Stub, program, put, rule_with};
+use crate::harness::ports::free_port;
 use crate::harness::redis::{self, Client, says};
 use crate::http::reload::{change, reload_ok};
 
@@ -245,7 +246,7 @@ fn a_large_redis_command_that_was_only_observed_does_not_pass_a_rule_that_enforc
 
 /// Adds a listener before the gate's own one. Returns its port and its text.
 fn add_listener(gate: &Gate, protocol: &str, url: &str, rules: &str) -> (u16, String) {
-    let port = free_ports().0;
+    let port = free_port();
     let text = format!(
         "  - name: second\n    bind: \"127.0.0.1:{port}\"\n    protocol: {protocol}\n    upstream: {{ url: \"{url}\" }}\n    rules:{rules}"
     );

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::gate::dice::Dice;
 use crate::harness::gate::{self, Ask, Conn, Front, Setup, Stub, ask};
+use crate::harness::poll::{PAUSE_MAX, becomes_true};
 
 /// Most requests have one fence, some have two. `open` accepts writes without a token.
 const RULES: &str = r#"
@@ -171,10 +172,8 @@ fn run(front: Front, rounds: usize) {
     }
     gate::sleep_until(Instant::now() + Duration::from_secs(pause));
     // A slow machine needs longer for a run that means something.
-    let end = Instant::now() + 6 * gate::PATIENCE;
-    while shared.accepted.load(Ordering::Relaxed) <= 100 && Instant::now() < end {
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    let is_enough = || shared.accepted.load(Ordering::Relaxed) > 100;
+    let _checked_below = becomes_true(6 * gate::PATIENCE, PAUSE_MAX, is_enough);
     shared.stop.store(true, Ordering::Relaxed);
     let failed = holders
         .into_iter()

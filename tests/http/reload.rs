@@ -1,12 +1,14 @@
 //! The gate reads its configuration again while it runs: after SIGHUP, after `fencegate reload`, or after a
 //! change of the file. No connection and no request is lost. A wrong configuration changes nothing.
 
+use crate::harness::poll::poll;
+use crate::harness::ports::free_port;
 use crate::harness::redis;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::harness::gate::{
-    Conn, Gate, RULE, Setup, Stub, ask, free_ports, program, put, rule_with, start_with,
+    Conn, Gate, RULE, Setup, Stub, ask, program, put, rule_with, start_with, wait_until,
 };
 
 /// Replaces `from` in the gate's configuration file. Fails if it is not there.
@@ -87,15 +89,9 @@ fn a_hangup_reloads_and_so_does_a_changed_file_where_that_is_wanted() {
     change(&gate, "version: 1", "version: 1\nreload_on_change: true");
     reload_ok(&gate);
     change(&gate, "path: \"/{bucket}\"", "path: \"/{bucket}/{*key}\"");
-    let end = Instant::now() + Duration::from_secs(20);
-    while gate.send(put("/b/k", 5)).status != 200 {
-        assert!(
-            Instant::now() < end,
-            "the gate did not notice the changed file: {}",
-            gate.log()
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_until("the reload of the changed file", || {
+        gate.send(put("/b/k", 5)).status == 200
+    });
 }
 
 #[test]
@@ -184,7 +180,7 @@ fn a_listener_with_another_name_keeps_its_connections_and_old_fences() {
 fn listeners_come_and_go() {
     let stub = Stub::start();
     let gate = Setup::default().start(stub.port);
-    let port = free_ports().0;
+    let port = free_port();
     let second = format!(
         "listeners:\n  - name: second\n    bind: \"127.0.0.1:{port}\"\n    upstream: {{ url: \"http://127.0.0.1:{}\" }}\n    unmatched: {{ writes: pass }}\n",
         stub.port
@@ -195,10 +191,9 @@ fn listeners_come_and_go() {
     gate.send(put("/b/k", 5)).is_ok();
     change(&gate, &second, "listeners:\n");
     reload_ok(&gate);
-    let end = Instant::now() + Duration::from_secs(10);
-    while std::net::TcpStream::connect(("127.0.0.1", port)).is_ok() {
-        assert!(Instant::now() < end, "the removed listener is still open");
-    }
+    poll("the end of the removed listener", Duration::from_secs(10), || {
+        std::net::TcpStream::connect(("127.0.0.1", port)).err()
+    });
     gate.send(put("/b/k", 5)).is_ok();
 }
 
@@ -272,7 +267,7 @@ fn a_reload_warns_where_old_holders_can_still_write() {
 fn a_new_listener_gets_the_old_names_of_a_removed_one_with_the_same_backend() {
     let (_stub, gate) = start_with(Setup::default());
     gate.send(put("/b/k", 34)).is_ok();
-    let port = free_ports().0;
+    let port = free_port();
     change(&gate, "name: store", "name: files");
     change(&gate, &format!(":{}", gate.port), &format!(":{port}"));
     change(&gate, "bucket/{bucket}", "share/{bucket}");

@@ -6,7 +6,6 @@ use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, TcpStream};
 use std::process::{Command, Output};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Instant;
 
 use crate::harness::backends::installed;
 use crate::harness::gate::{
@@ -67,13 +66,9 @@ fn text(bytes: &[u8]) -> String {
 
 /// Waits until the gate refuses this token, because a higher one has raised the mark.
 fn wait_until_stale(gate: &Gate, client: &Arc<ClientConfig>, target: &str, token: u64) {
-    let end = Instant::now() + PATIENCE;
-    while send(gate, client, &ask("GET", target).token(token)).status != 412 {
-        assert!(
-            Instant::now() < end,
-            "no request has raised {target} above {token}"
-        );
-    }
+    gate::wait_until(&format!("a raise of {target} above {token}"), || {
+        send(gate, client, &ask("GET", target).token(token)).status == 412
+    });
 }
 
 // ---- TLS to clients

@@ -6,7 +6,9 @@ use std::time::Instant;
 
 use crate::harness::backends::free_port;
 use crate::harness::gate::sessions::wait_for_metric;
-use crate::harness::gate::{self, Conn, Gate, RULE, Setup, Stub, ask, head, put, rule_with, start_with};
+use crate::harness::gate::{
+    self, Conn, Gate, RULE, Setup, Stub, ask, head, put, rule_with, start_with, wait_until,
+};
 
 fn start() -> (Stub, Gate) {
     start_with(Setup::default())
@@ -299,10 +301,9 @@ fn what_turns_stale_while_it_waits_leaves_its_other_raise_standing() {
     stub.wait(|state| state.arrived.len() == 1);
     let waits = epochs("/t/0/x", 6, 8).spawn(gate.port);
     // Wait until the controller's epoch is 6. These requests have a stale one, so they don't change anything.
-    let end = Instant::now() + gate::PATIENCE;
-    while gate.send(epochs("/t/1/x", 4, 1).field("x", "y")).json()["highest"] != "6" {
-        assert!(Instant::now() < end, "the controller's epoch was not raised");
-    }
+    wait_until("the controller's new epoch", || {
+        gate.send(epochs("/t/1/x", 4, 1).field("x", "y")).json()["highest"] == "6"
+    });
     let higher = epochs("/t/1/x", 7, 1).spawn(gate.port);
     let reply = waits.join().unwrap().unwrap();
     reply.is(412, "stale-token");
@@ -402,10 +403,9 @@ fn a_write_without_a_token_is_drained_by_a_raise() {
         .spawn(gate.port);
     stub.wait(|state| state.arrived.len() == 1);
     let new = put("/orders/1", 34).spawn(gate.port);
-    let end = Instant::now() + gate::PATIENCE;
-    while gate.send(ask("GET", "/orders/1").token(33)).status != 412 {
-        assert!(Instant::now() < end);
-    }
+    wait_until("the raise", || {
+        gate.send(ask("GET", "/orders/1").token(33)).status == 412
+    });
     let later = ask("PUT", "/orders/1").body("later").spawn(gate.port);
     assert!(!new.is_finished() && stub.tokens().is_empty());
     stub.release("bare");

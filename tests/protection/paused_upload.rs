@@ -6,7 +6,8 @@ use std::process::{Child, Command, Stdio};
 
 use super::{Job, orders};
 use crate::harness::backends::{Nginx, run};
-use crate::harness::gate::{ask, free_ports, program, wait_until};
+use crate::harness::gate::{ask, program, wait_until};
+use crate::harness::ports::free_port;
 use crate::harness::processes::{send_signal, tied_to_thread};
 
 /// A process that ends with the test.
@@ -33,7 +34,10 @@ fn command(job: &Job, words: &str) -> Command {
 
 #[test]
 fn the_next_run_waits_for_a_paused_upload_and_succeeds() {
-    let (job, store, (port, admin)) = (Job::new(), Nginx::start(), free_ports());
+    let job = Job::new();
+    let store = Nginx::start();
+    let port = free_port();
+    let admin = free_port();
     ask("MKCOL", "/orders/").send(store.port).is(201, "");
     run(&mut job.command(&format!("init http://127.0.0.1:{}/orders", store.port))).is_fine();
     // The upload has to outlast `settle_after` and the margin of 5 s together.

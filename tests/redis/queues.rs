@@ -3,7 +3,8 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::harness::gate::{Gate, free_ports, wait_until};
+use crate::harness::gate::{Gate, wait_until};
+use crate::harness::ports::free_port;
 use crate::harness::redis::{
     Client, RULES, Server, newer_server, says, setup, start, start_with, until, waiting, written,
 };
@@ -51,7 +52,7 @@ fn each_blocking_pop_waits_on_and_gets_the_new_holders_element() {
         .into_iter()
         .filter_map(newer_server);
     for server in newer
-        .map(|program| Server::of(&program, free_ports().0, &[]))
+        .map(|program| Server::of(&program, free_port(), &[]))
         .chain([Server::start()])
     {
         let (gate, mut tokens) = (setup(RULES).start(server.port), 1..);

@@ -2,6 +2,7 @@
 //! from its standard input. A small library, `tests/harness/failing_disk.c`, makes system calls of this
 //! process fail.
 
+use crate::harness::poll::{PAUSE_MAX, retry};
 use crate::harness::preload::failing_disk_library;
 use crate::stores::ledger;
 use std::collections::BTreeMap;
@@ -10,7 +11,7 @@ use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::stores::ledger::{
     SeededRandom, all_marks, change, folder_from_parent, is_long_run, open, raise, spawn_child,
@@ -83,14 +84,15 @@ impl LedgerProcess {
 
     /// Repeats the raise until it succeeds.
     fn raise_until_ok(&mut self, name: &str, token: u128) {
-        let end = Instant::now() + Duration::from_secs(60);
-        loop {
-            match self.raise(name, token).as_str() {
-                "ok" => return,
-                answer => assert!(Instant::now() < end, "{name} can't be raised: {answer}"),
-            }
-            std::thread::yield_now();
-        }
+        let raise = || match self.raise(name, token) {
+            answer if answer == "ok" => Ok(()),
+            answer => Err(answer),
+        };
+        assert_eq!(
+            retry(Duration::from_secs(60), PAUSE_MAX, raise),
+            Ok(()),
+            "{name} can't be raised"
+        );
     }
 
     /// Kills the process. Then checks the marks that the next start finds.

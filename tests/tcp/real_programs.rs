@@ -7,7 +7,6 @@ use std::net::{Shutdown, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use rustls::pki_types::ServerName;
 use rustls::{ClientConnection, StreamOwned};
@@ -17,7 +16,7 @@ use crate::harness::backends::{free_port, installed, program, python, run};
 use crate::harness::gate::sessions::{
     BY_PREFACE, BY_TLV, Backend, End, Manners, holder, is_reset, open, tcp,
 };
-use crate::harness::gate::{Gate, PATIENCE, Pki};
+use crate::harness::gate::{Gate, PATIENCE, Pki, wait_until};
 use crate::harness::pages::{blocks, page, section};
 
 /// A server in a child process. It is killed on drop.
@@ -41,12 +40,10 @@ impl Server {
             port,
             child,
         };
-        let end = Instant::now() + PATIENCE;
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
+        wait_until("the server", || {
             assert!(server.child.try_wait().unwrap().is_none(), "the server has ended");
-            assert!(Instant::now() < end, "the server doesn't listen");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+            TcpStream::connect(("127.0.0.1", port)).is_ok()
+        });
         server
     }
 
@@ -134,10 +131,9 @@ fn a_blocked_command_of_an_older_holder_is_ended_by_a_newer_one() {
     let gate = tcp(BY_PREFACE).settle_after("60s").start(server.port);
     let mut old = open(&gate, b"FENCE orders 33\nBLMOVE from to LEFT LEFT 0\r\n");
     let mut past = TcpStream::connect(("127.0.0.1", server.port)).unwrap();
-    let end = Instant::now() + PATIENCE;
-    while !info(&mut past, "clients").contains("blocked_clients:1") {
-        assert!(Instant::now() < end, "no client is blocked");
-    }
+    wait_until("a blocked client", || {
+        info(&mut past, "clients").contains("blocked_clients:1")
+    });
     // Redis closes the connection when it reads the end, even if its client is blocked.
     let mut new = open(&gate, b"FENCE orders 34\n");
     assert_eq!(redis(&mut new, "RPUSH from 1").unwrap(), ":1");

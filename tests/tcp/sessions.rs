@@ -12,7 +12,8 @@ use crate::harness::gate::sessions::{
     BY_PREFACE, BY_TLV, Backend, End, Manners, header, holder, is_reset, open, reads, session, tcp,
     wait_for_metric,
 };
-use crate::harness::gate::{self, Gate, sleep_until};
+use crate::harness::gate::{self, Gate, sleep_until, wait_until};
+use crate::harness::poll::retry;
 
 fn echo_backend() -> Backend {
     Backend::start(Manners {
@@ -79,14 +80,9 @@ fn a_long_stream_goes_through_the_kernels_pipes_and_a_quiet_session_keeps_none()
     writing.join().unwrap();
     assert!(back == long, "the echo differs from the sent data");
     assert!(most > before, "the gate opened no pipe");
-    let end = Instant::now() + gate::PATIENCE;
-    while open_pipes(&gate) > before {
-        assert!(
-            Instant::now() < end,
-            "the pipes of the quiet session are still open"
-        );
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_until("the end of the quiet session's pipes", || {
+        open_pipes(&gate) <= before
+    });
     client.write_all(b"again").unwrap();
     reads(&mut client, b"again");
 }
@@ -100,7 +96,7 @@ fn a_stale_session_is_reset_with_no_connection_to_the_backend() {
     let mut other = session(&gate, "b", 1, b"z");
     backend.wait_for(1, b"z");
     assert_eq!(backend.came().len(), 2);
-    gate::wait_until("the count", || {
+    wait_until("the count", || {
         gate.metric("fencegate_requests_total", &["by-tlv", "\"stale\""]) > 0.9
     });
     other.write_all(b"z").unwrap();
@@ -521,7 +517,7 @@ fn wait_for_fence(gate: &Gate, wanted: [u64; 3]) {
         ["in_flight", "in_doubt", "waiting"].map(|key| fence[key].as_u64())
     };
     let wanted = wanted.map(Some);
-    gate::wait_until(&format!("{wanted:?}"), || shown() == wanted);
+    wait_until(&format!("{wanted:?}"), || shown() == wanted);
 }
 
 #[test]
@@ -616,7 +612,7 @@ fn whoever_waits_for_too_long_is_reset_and_the_raise_goes_on() {
     backend.wait_for(0, b"old");
     is_reset(&mut session(&gate, "a", 2, b"new"));
     is_reset(&mut session(&gate, "a", 1, b"old"));
-    gate::wait_until("the count", || {
+    wait_until("the count", || {
         gate.metric("fencegate_requests_total", &["\"unavailable\""]) > 0.9
     });
     backend.release();
@@ -627,15 +623,15 @@ fn whoever_waits_for_too_long_is_reset_and_the_raise_goes_on() {
 /// Opens sessions until one is admitted. On a busy machine, even the write to the disk may need longer than
 /// `drain_timeout`. The backend must send nothing.
 fn open_until_admitted(gate: &Gate, token: u64, bytes: &[u8]) -> TcpStream {
-    let end = Instant::now() + gate::PATIENCE;
-    loop {
+    let admitted = retry(gate::PATIENCE, Duration::ZERO, || {
         let mut client = session(gate, "a", token, bytes);
         client.set_read_timeout(Some(Duration::from_secs(3))).unwrap();
         match client.read(&mut [0]) {
-            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => return client,
-            refused => assert!(Instant::now() < end, "{refused:?}"),
+            Err(error) if error.kind() == std::io::ErrorKind::WouldBlock => Ok(client),
+            refused => Err(refused),
         }
-    }
+    });
+    admitted.unwrap()
 }
 
 /// A backend that doesn't close its sessions, and a gate where only one session may wait.

@@ -13,6 +13,7 @@ use super::holder::Holder;
 use super::sheet::{Outcome, Sheet, attempt};
 use super::stores::{LOSE, Protocol, Servers, Store};
 use crate::options::is_selected;
+use crate::process::poll::becomes_true;
 
 pub const KILL: &str = "gates-kill";
 pub const LOST: &str = "gates-lost-answer";
@@ -80,10 +81,8 @@ fn ended<T>(thread: ScopedJoinHandle<'_, T>) -> T {
 }
 
 fn wait_shortly<T>(threads: &[ScopedJoinHandle<'_, T>]) {
-    let started = Instant::now();
-    while started.elapsed() < SHORT_WAIT_MAX && !threads.iter().all(ScopedJoinHandle::is_finished) {
-        thread::sleep(Duration::from_millis(10));
-    }
+    let have_ended = || threads.iter().all(ScopedJoinHandle::is_finished);
+    let _may_go_on = becomes_true(SHORT_WAIT_MAX, Duration::from_millis(10), have_ended);
 }
 
 /// Kills the first gate. Returns the seconds until the first write of a present holder, of the new holder of a resource

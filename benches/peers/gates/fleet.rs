@@ -4,8 +4,7 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
@@ -16,7 +15,8 @@ use super::stores::{Protocol, Store};
 use crate::configs::PASSWORD;
 use crate::cores;
 use crate::options::{cache, candidates};
-use crate::process::{Process, free_port};
+use crate::process::poll::retry;
+use crate::process::{PATIENCE, Process, free_port};
 
 /// After this time without a write, a gate has left a resource.
 pub const UNTIL_LEFT: Duration = Duration::from_secs(10);
@@ -165,15 +165,17 @@ impl Gate {
 
     /// Waits until the admin address answers with 200.
     pub fn wait_for(&self, path: &str) {
-        let started = Instant::now();
-        while let Err(why) = get(self.admin, path) {
-            let log = &self.site.log;
-            if self.process.has_ended() || started.elapsed() > Duration::from_secs(60) {
-                let text = fs::read_to_string(log).unwrap();
-                let last = text.lines().last().unwrap_or_default();
-                panic!("no 200 at {path}: {why}. {} ends with: {last}", log.display());
+        let answer = retry(PATIENCE, Duration::from_millis(5), || {
+            match get(self.admin, path) {
+                Err(why) if !self.process.has_ended() => Err(why),
+                last => Ok(last),
             }
-            thread::sleep(Duration::from_millis(5));
+        });
+        if let Err(why) = answer.flatten() {
+            let log = &self.site.log;
+            let text = fs::read_to_string(log).unwrap();
+            let last = text.lines().last().unwrap_or_default();
+            panic!("no 200 at {path}: {why}. {} ends with: {last}", log.display());
         }
     }
 }

@@ -6,8 +6,9 @@ use super::{LATCH, lose_answer};
 use crate::databases::client::Protocol;
 use crate::databases::database::{Database, PKI, insert, raise};
 use crate::harness::etcd::Etcd;
-use crate::harness::gate::{Gate, Setup, free_ports, wait_until};
+use crate::harness::gate::{Gate, Setup, wait_until};
 use crate::harness::locks::{PASSWORD, Service};
+use crate::harness::ports::free_port;
 use crate::harness::{pages, redis};
 use crate::http::standby::wait_active;
 
@@ -157,7 +158,8 @@ fn with_the_recipe_for_pools_idle_connections_to_other_stores_cost_no_wait() {
             .run(&statements.replace("gate", "pools").replace("SECRET", PASSWORD));
     }
     let [(mut dying, ports), (other, _)] = [(); 2].map(|()| {
-        let (ports, text) = (free_ports(), recipe());
+        let ports = (free_port(), free_port());
+        let text = recipe();
         let mut listeners = text
             [text.find("  - name: postgres").unwrap()..text.find("  - name: redis").unwrap()]
             .replace("username: gate", "username: pools")

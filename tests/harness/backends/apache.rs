@@ -6,12 +6,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::{free_port, installed};
 use crate::harness::gate::PATIENCE;
+use crate::harness::poll::{PAUSE_MAX, becomes_true};
 use crate::harness::processes::send_signal;
 
 const SERVER: &str = "/usr/sbin/apache2";
@@ -51,13 +52,16 @@ impl Apache {
             .spawn()
             .unwrap();
         let mut apache = Apache { folder, port, child };
-        let end = Instant::now() + PATIENCE;
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            let log = fs::read_to_string(apache.folder.path().join("error.log")).unwrap_or_default();
-            assert!(apache.child.try_wait().unwrap().is_none(), "Apache exited: {log}");
-            assert!(Instant::now() < end, "Apache does not listen: {log}");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let log = || fs::read_to_string(config.with_file_name("error.log")).unwrap_or_default();
+        let listens = becomes_true(PATIENCE, PAUSE_MAX, || {
+            assert!(
+                apache.child.try_wait().unwrap().is_none(),
+                "Apache exited: {}",
+                log()
+            );
+            TcpStream::connect(("127.0.0.1", port)).is_ok()
+        });
+        assert!(listens, "Apache does not listen: {}", log());
         apache
     }
 
@@ -75,19 +79,15 @@ impl Apache {
 
     /// Waits until Apache has started to write an upload to disk.
     pub fn wait_for_upload(&self) {
-        let end = Instant::now() + PATIENCE;
         let folder = self.folder.path().join("www/orders");
         let is_temporary =
             |entry: fs::DirEntry| entry.file_name().to_string_lossy().starts_with(".davfs.tmp");
-        while !fs::read_dir(&folder).unwrap().flatten().any(is_temporary) {
-            assert!(Instant::now() < end, "Apache did not start to write an upload");
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        let has_begun = || fs::read_dir(&folder).unwrap().flatten().any(is_temporary);
+        assert!(soon(has_begun), "Apache did not start to write an upload");
     }
 
     /// Waits until Apache's sockets hold at least this many bytes that Apache has not read.
     pub fn wait_for_unread(&self, bytes: u64) {
-        let end = Instant::now() + PATIENCE;
         let port = format!(":{:04X}", self.port);
         let unread = || -> u64 {
             let table = fs::read_to_string("/proc/net/tcp").unwrap();
@@ -100,20 +100,16 @@ impl Apache {
             ours.map(|words| u64::from_str_radix(words[4].split_once(':').unwrap().1, 16).unwrap())
                 .sum()
         };
-        while unread() < bytes {
-            assert!(Instant::now() < end, "the request did not reach Apache's sockets");
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        assert!(
+            soon(|| unread() >= bytes),
+            "the request did not reach Apache's sockets"
+        );
     }
 
     /// Stops all processes, and waits until all their threads have stopped: a signal takes some time.
     pub fn stop(&self) {
         self.signal(libc::SIGSTOP);
-        let end = Instant::now() + PATIENCE;
-        while !self.stands_still() {
-            assert!(Instant::now() < end, "Apache did not stop");
-            std::thread::sleep(Duration::from_millis(1));
-        }
+        assert!(soon(|| self.stands_still()), "Apache did not stop");
     }
 
     fn stands_still(&self) -> bool {
@@ -145,6 +141,11 @@ impl Drop for Apache {
         self.signal(libc::SIGKILL);
         self.child.wait().unwrap();
     }
+}
+
+/// The pauses are short, because the tests act in the middle of a request.
+fn soon(is: impl FnMut() -> bool) -> bool {
+    becomes_true(PATIENCE, Duration::from_millis(1), is)
 }
 
 fn configuration(folder: &Path, port: u16) -> String {

@@ -6,12 +6,12 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
 use super::{free_port, installed};
 use crate::harness::gate::PATIENCE;
+use crate::harness::poll::{PAUSE_MAX, becomes_true};
 
 const SERVER: &str = "/usr/sbin/nginx";
 const MODULE: &str = "/usr/lib/nginx/modules/ngx_http_dav_ext_module.so";
@@ -49,13 +49,16 @@ impl Nginx {
             port,
             child,
         };
-        let end = Instant::now() + PATIENCE;
-        while TcpStream::connect(("127.0.0.1", port)).is_err() {
-            let log = fs::read_to_string(config.with_file_name("error.log")).unwrap_or_default();
-            assert!(nginx.child.try_wait().unwrap().is_none(), "nginx exited: {log}");
-            assert!(Instant::now() < end, "nginx does not listen: {log}");
-            std::thread::sleep(Duration::from_millis(5));
-        }
+        let log = || fs::read_to_string(config.with_file_name("error.log")).unwrap_or_default();
+        let listens = becomes_true(PATIENCE, PAUSE_MAX, || {
+            assert!(
+                nginx.child.try_wait().unwrap().is_none(),
+                "nginx exited: {}",
+                log()
+            );
+            TcpStream::connect(("127.0.0.1", port)).is_ok()
+        });
+        assert!(listens, "nginx does not listen: {}", log());
         nginx
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencegate::base::{Token, TokenFormat};
 use fencegate::marks::ledger::etcd::{Agent, EtcdLedger, Event, Settings};
@@ -13,6 +13,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::error::TryRecvError;
 
 use super::{PATIENCE, wait_for};
+use crate::harness::poll::retry;
 
 pub const PREFIX: &str = "/fencegate/test/";
 pub const SETTLE: Duration = Duration::from_secs(7);
@@ -188,13 +189,8 @@ impl Owner {
     /// Submits the change until it has been stored, as the keeper does.
     #[track_caller]
     pub fn insist(&self, change: &Change) {
-        let started = Instant::now();
-        while let Err(error) = self.make(change.clone()) {
-            assert!(
-                started.elapsed() < PATIENCE,
-                "{change:?} was never stored: {error}"
-            );
-            std::thread::sleep(Duration::from_millis(20));
+        if let Err(error) = retry(PATIENCE, Duration::from_millis(20), || self.make(change.clone())) {
+            panic!("{change:?} was never stored: {error}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use etcd_client::{Client, ConnectOptions, GetOptions, TlsOptions, Txn, TxnOp};
 use tempfile::TempDir;
@@ -13,6 +13,7 @@ use tokio::runtime::Runtime;
 use super::peers::Peers;
 use super::{PATIENCE, wait_for};
 use crate::harness::backends::{free_port, installed};
+use crate::harness::poll::{PAUSE_MAX, retry};
 use crate::harness::processes::{send_signal, tied_to_thread};
 
 /// The options of a cluster.
@@ -207,15 +208,9 @@ impl Etcd {
 
     pub fn wait_until_ready(&self) {
         for n in 0..self.members.len() {
-            let end = Instant::now() + PATIENCE;
             // A new client each time: the login of a member that still catches up may be outdated.
-            while let Err(error) = self.control_of(n).try_get("ready") {
-                assert!(
-                    Instant::now() < end,
-                    "etcd doesn't answer: {error}\n{}",
-                    self.log(n)
-                );
-                std::thread::sleep(Duration::from_millis(100));
+            if let Err(error) = retry(PATIENCE, PAUSE_MAX, || self.control_of(n).try_get("ready")) {
+                panic!("etcd doesn't answer: {error}\n{}", self.log(n));
             }
         }
     }

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 pub use self::client::{Ask, Conn, Reply, ask, head, put};
 pub use self::front::Front;
-pub use self::process::{Gate, RULE, Setup, free_ports, program, rule_with};
+pub use self::process::{Gate, RULE, Setup, program, rule_with};
 pub use self::raw::{
     OK, RawBackend, Request, close_noticed, ends_by_reset, read_head, read_request, read_rest,
 };

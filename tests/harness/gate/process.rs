@@ -5,12 +5,13 @@ use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::{Arc, Condvar, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::{Ask, Front, PATIENCE, Reply};
 use crate::harness::backends::free_port;
+use crate::harness::poll::retry;
 use crate::harness::processes::{all_threads_wait, send_signal, tied_to_thread};
 
 /// The rules of most tests: each bucket is one resource.
@@ -239,7 +240,8 @@ impl Gate {
     /// Starts the gate, and waits until it is ready. False if it exited before.
     pub fn try_start(&mut self) -> bool {
         self.kill();
-        (self.listens, self.admin) = free_ports();
+        self.listens = free_port();
+        self.admin = free_port();
         self.launch()
     }
 
@@ -365,17 +367,14 @@ impl Gate {
     /// Waits until the process has exited.
     #[track_caller]
     pub fn wait(&mut self) -> ExitStatus {
-        let end = Instant::now() + 2 * PATIENCE;
-        loop {
-            let run = self.run.as_mut().expect("the gate does not run");
-            if let Some(status) = run.child.try_wait().unwrap() {
-                // No line has this text, so this waits until the whole log was read.
-                run.log.wait_for("\0", PATIENCE);
-                return status;
-            }
-            assert!(Instant::now() < end, "the gate did not exit: {}", self.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        let run = self.run.as_mut().expect("the gate does not run");
+        let ended = || run.child.try_wait().unwrap().ok_or(());
+        let Ok(status) = retry(2 * PATIENCE, Duration::from_millis(20), ended) else {
+            panic!("the gate did not exit: {}", self.log());
+        };
+        // No line has this text, so this waits until the whole log was read.
+        run.log.wait_for("\0", PATIENCE);
+        status
     }
 
     /// Sends SIGTERM, waits for the end, and returns the exit code.
@@ -476,8 +475,4 @@ impl Drop for Gate {
         }
         self.kill();
     }
-}
-
-pub fn free_ports() -> (u16, u16) {
-    (free_port(), free_port())
 }

@@ -3,10 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{PASSWORD, Service, as_nobody, folder, postgres_program, ran};
+use super::{PASSWORD, Service, as_nobody, create_postgres, debian_postgres, folder, postgres_program, ran};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::{Pki, wait_until};
 use crate::harness::poll::wait_for_start;
+use crate::harness::postgres::Postgres;
 use crate::harness::programs::has_from_conda;
 
 /// A server with a user `me` and a database `app`.
@@ -100,20 +101,14 @@ impl Database {
 
     /// The PostgreSQL in `target/tmp/postgresql`, if there is one.
     pub fn postgres_from_conda() -> Option<Database> {
-        let programs = from_conda("postgresql")?;
-        let (folder, port) = (folder(), free_port());
-        let data = folder.path().join("data");
-        let program = |name| programs.join(name).display().to_string();
-        ran(as_nobody(&program("initdb"))
-            .args(["-U", "postgres", "-A", "trust", "--no-sync", "-D"])
-            .arg(&data));
-        let database = Database::run_postgres(program("postgres"), folder, port);
-        for statement in ["CREATE USER me", "CREATE DATABASE app OWNER me"] {
-            ran(database
-                .client("postgres")
-                .args(["-d", "postgres", "-c", statement]));
-        }
-        Some(database)
+        let postgres = Postgres {
+            programs: from_conda("postgresql")?,
+            unprivileged: as_nobody,
+        };
+        let folder = folder();
+        create_postgres(&postgres, &folder, "trust");
+        let service = Service::run_postgres(postgres, folder, free_port(), &[]);
+        Some(Database::ready(Kind::Postgres, service))
     }
 
     /// Oracle's MySQL in `target/tmp/mysql-server`, if there is one. It makes its own certificates.
@@ -220,31 +215,10 @@ impl Database {
                 "-D",
             ])
             .arg(folder.path().join("data")));
-        Database::run_postgres(postgres_program("postgres"), folder, port)
-    }
-
-    fn run_postgres(program: String, folder: tempfile::TempDir, port: u16) -> Database {
-        let data = folder.path().join("data");
-        let begin = move || {
-            let mut server = as_nobody(&program);
-            server
-                .arg("-D")
-                .arg(&data)
-                .args(["-k", "", "-h", "127.0.0.1", "-p", &port.to_string()])
-                .args(super::SMALL_POSTGRES);
-            server
-        };
-        let (kind, service) = (Kind::Postgres, Service::start(folder, port, begin));
-        let database = Database { kind, service };
-        let answers = || {
-            database
-                .client("postgres")
-                .args(["-d", "postgres", "-c", ""])
-                .output()
-                .unwrap()
-        };
-        wait_for_start("PostgreSQL", || answers().status.success());
-        database
+        Database::ready(
+            Kind::Postgres,
+            Service::run_postgres(debian_postgres(), folder, port, &[]),
+        )
     }
 
     fn wait_until_ready(&self) {

@@ -27,6 +27,7 @@ pub use self::oracle::oracle_program;
 pub use self::redis::{RedisCluster, RedisMember, Sentinels};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::poll::wait_for_start;
+use crate::harness::postgres::{Postgres, newest_programs};
 use crate::harness::processes::try_signal;
 
 /// A running lock service. It is killed when it is dropped.
@@ -53,26 +54,21 @@ impl Service {
         static TEMPLATE: OnceLock<TempDir> = OnceLock::new();
         let folder = folder();
         let data = folder.path().join("data");
-        copy_template(&TEMPLATE, init_postgres, &data);
+        let init = |template: &TempDir| create_postgres(&debian_postgres(), template, "scram-sha-256");
+        copy_template(&TEMPLATE, init, &data);
         copy_for_server(files, &data);
-        let port = free_port();
-        let begin = move || {
-            let mut server = as_nobody(&postgres_program("postgres"));
+        Service::run_postgres(debian_postgres(), folder, free_port(), options)
+    }
+
+    fn run_postgres(postgres: Postgres, folder: TempDir, port: u16, options: &'static [&str]) -> Service {
+        let path = folder.path().to_owned();
+        let programs = postgres.clone();
+        let service = Service::start(folder, port, move || {
+            let mut server = programs.server(&path, port);
+            server.args(SMALL_POSTGRES).args(options);
             server
-                .arg("-D")
-                .arg(&data)
-                .args(["-k", "", "-h", "127.0.0.1", "-p"])
-                .arg(port.to_string())
-                .args(SMALL_POSTGRES)
-                .args(options);
-            server
-        };
-        let service = Service::start(folder, port, begin);
-        wait_for_start("PostgreSQL", || {
-            let mut ready = Command::new(postgres_program("pg_isready"));
-            ready.args(["-q", "-h", "127.0.0.1", "-p", &port.to_string()]);
-            ready.status().unwrap().success()
         });
+        wait_for_start("PostgreSQL", || postgres.is_ready(port));
         service
     }
 
@@ -246,43 +242,21 @@ fn init_mariadb(folder: &TempDir) {
         .args([format!("--tmpdir={path}"), format!("--datadir={path}/data")]));
 }
 
-fn init_postgres(folder: &TempDir) {
-    let password = folder.path().join("password");
-    fs::write(&password, PASSWORD).unwrap();
-    let data = folder.path().join("data");
-    ran(as_nobody(&postgres_program("initdb"))
-        .args([
-            "-U",
-            "postgres",
-            "-A",
-            "scram-sha-256",
-            "-E",
-            "UTF8",
-            "--no-sync",
-            "--pwfile",
-        ])
-        .arg(&password)
-        .arg("-D")
-        .arg(&data));
-    // In the single-user mode, nobody else can use the database, and no server has to listen.
-    let mut single = as_nobody(&postgres_program("postgres"));
-    single
-        .args(["--single", "-D"])
-        .arg(&data)
-        .arg("postgres")
-        .stdin(Stdio::piped());
-    let mut child = single.spawn().unwrap();
-    let orders = format!("CREATE USER me PASSWORD '{PASSWORD}'\nCREATE DATABASE app OWNER me\n");
-    std::io::Write::write_all(&mut child.stdin.take().unwrap(), orders.as_bytes()).unwrap();
-    assert!(child.wait().unwrap().success());
+fn create_postgres(postgres: &Postgres, folder: &TempDir, method: &str) {
+    let sql = format!("CREATE USER me PASSWORD '{PASSWORD}'\nCREATE DATABASE app OWNER me\n");
+    postgres.create(folder.path(), "postgres", PASSWORD, method, &sql);
+}
+
+fn debian_postgres() -> Postgres {
+    Postgres {
+        programs: newest_programs(),
+        unprivileged: as_nobody,
+    }
 }
 
 /// The path of a program of the newest installed PostgreSQL.
 pub fn postgres_program(name: &str) -> String {
-    let versions = fs::read_dir(installed("/usr/lib/postgresql")).unwrap();
-    let newest: Option<PathBuf> = versions.map(|entry| entry.unwrap().path()).max();
-    let program = newest.unwrap_or_default().join("bin").join(name);
-    installed(program.to_str().unwrap()).into()
+    installed(newest_programs().join(name).to_str().unwrap()).into()
 }
 
 /// A temporary folder that the servers may write to.

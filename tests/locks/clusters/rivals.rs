@@ -3,11 +3,13 @@
 
 use std::fs::{self, File};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use super::{Accident, Cluster, Fate};
 use crate::harness::gate::{program, wait_until};
+use crate::harness::poll::retry;
 
 pub struct Rivals {
     /// The members that the holder knows. The rival knows all.
@@ -97,11 +99,10 @@ impl Rivals {
 impl Hold {
     /// Waits for the end. `None` if it doesn't come, or by a signal.
     fn code(&mut self) -> Option<i32> {
-        let end = std::time::Instant::now() + std::time::Duration::from_secs(90);
-        while self.0.try_wait().unwrap().is_none() && std::time::Instant::now() < end {
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-        self.0.try_wait().unwrap()?.code()
+        let ended = || self.0.try_wait().unwrap().ok_or(());
+        retry(Duration::from_secs(90), Duration::from_millis(20), ended)
+            .ok()?
+            .code()
     }
 }
 

@@ -8,7 +8,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use fencegate::config;
 use fencegate::gate::{Entry, Loaded, entry};
@@ -19,6 +19,7 @@ use fencegate::server::{self, Source};
 
 use self::memcached::Memcached;
 use crate::harness::backends::{free_port, installed};
+use crate::harness::poll::{PAUSE_MAX, becomes_true, retry};
 
 /// The table of protocols with the added line.
 static WITH_MEMCACHED: &[&Entry] = &[&entry::<Http>(), &entry::<Memcached>()];
@@ -60,14 +61,10 @@ impl Drop for KillOnDrop {
 }
 
 fn connect(port: u16) -> BufReader<TcpStream> {
-    let end = Instant::now() + Duration::from_secs(30);
-    loop {
-        match TcpStream::connect(("127.0.0.1", port)) {
-            Ok(stream) => return BufReader::new(stream),
-            Err(error) => assert!(Instant::now() < end, "{port}: {error}"),
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    let stream = retry(Duration::from_secs(30), PAUSE_MAX, || {
+        TcpStream::connect(("127.0.0.1", port))
+    });
+    BufReader::new(stream.unwrap())
 }
 
 fn ask(client: &mut BufReader<TcpStream>, request: &str) -> String {
@@ -116,10 +113,11 @@ fn a_stale_set_is_refused() {
     let pid = i32::try_from(running.0.id()).unwrap();
     // SAFETY: no memory is involved, and the child has not been waited for.
     assert_eq!(unsafe { libc::kill(pid, libc::SIGHUP) }, 0);
-    let end = Instant::now() + Duration::from_secs(30);
-    while ask(&mut old, "set k 0 0 1\r\na\r\n") != "STORED" {
-        assert!(Instant::now() < end, "the gate still uses the old resource");
-    }
+    let is_stored = || ask(&mut old, "set k 0 0 1\r\na\r\n") == "STORED";
+    assert!(
+        becomes_true(Duration::from_secs(30), PAUSE_MAX, is_stored),
+        "the gate still uses the old resource"
+    );
 }
 
 #[test]
