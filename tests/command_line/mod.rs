@@ -17,6 +17,7 @@ mod history;
 mod install;
 mod kubernetes;
 mod listing;
+mod one_harness;
 mod patterns;
 mod released;
 mod running_gate;
