@@ -1,6 +1,9 @@
 //! The snapshots in `tests/released/`: what each release showed and stored.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use super::backends::run;
 
 pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
@@ -30,11 +33,24 @@ fn entries(folder: &Path) -> Vec<PathBuf> {
     entries.map(|entry| entry.unwrap().path()).collect()
 }
 
-/// The program of 0.6.0, if `FENCEGATE_OLD` names it. Otherwise the test is skipped.
-pub fn older_program() -> Option<std::path::PathBuf> {
-    let program = std::env::var_os("FENCEGATE_OLD");
-    if program.is_none() {
-        super::skip("FENCEGATE_OLD doesn't name the program of 0.6.0");
-    }
-    program.map(Into::into)
+/// The releases that the tests run beside. `.ci/long-suites` has a suite for each.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Release {
+    V0_6,
+    V0_8,
+}
+
+/// The program that `FENCEGATE_OLD` names, and its release. Without that variable, the test is skipped.
+pub fn older_program() -> Option<(PathBuf, Release)> {
+    let Some(program) = std::env::var_os("FENCEGATE_OLD") else {
+        super::skip("FENCEGATE_OLD doesn't name the program of 0.6.0 or 0.8.0");
+        return None;
+    };
+    let version = run(Command::new(&program).arg("--version")).out;
+    let release = match version.split_whitespace().nth(1) {
+        Some("0.6.0") => Release::V0_6,
+        Some("0.8.0") => Release::V0_8,
+        _ => panic!("FENCEGATE_OLD must name 0.6.0 or 0.8.0, but its version is {version:?}"),
+    };
+    Some((program.into(), release))
 }

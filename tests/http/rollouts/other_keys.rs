@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::{Stage, name, renamed, says, wait_for_standby};
 use crate::harness::gate::{Conn, Gate, RULE, Reply, Setup, ask, put, start_with, wait_until};
-use crate::harness::released::older_program;
+use crate::harness::released::{Release, older_program};
 use crate::http::standby::wait_active;
 
 const S3: &str = "s3: { domains: [store.test] }";
@@ -142,7 +142,9 @@ fn a_declaration_in_the_form_of_0_6_0_gives_a_warning() {
 
 #[test]
 fn a_rename_goes_through_gates_of_this_and_the_last_release() {
-    let Some(program) = older_program() else { return };
+    let Some((program, release)) = older_program() else {
+        return;
+    };
     let stage = Stage::new();
     let mut new = start(&stage, S3);
     wait_active(&new);
@@ -152,7 +154,17 @@ fn a_rename_goes_through_gates_of_this_and_the_last_release() {
     }
     .start(stage.stub.port);
     wait_active(&old);
-    new.wait_for_log("doesn't publish its s3");
+    match release {
+        Release::V0_6 => new.wait_for_log("doesn't publish its s3"),
+        Release::V0_8 => {
+            // Only the old gate is active now, so the third gate must have read its s3.
+            new.stop();
+            wait_for_standby(&start(&stage, ""), &[&name(&old), "s3 differs"]);
+            assert!(!new.log().contains("doesn't publish its s3"));
+            new.start();
+            wait_active(&new);
+        }
+    }
     put_in_host(&old, 34).is_ok();
     new.setup.rules = renamed();
     new.reload();
