@@ -8,7 +8,8 @@ use crate::harness::backends::{Apache, ProgramOutput};
 use crate::harness::gate::sessions::{database, tcp};
 use crate::harness::gate::{RULE, Setup, rule_with};
 use crate::harness::locks::{Service, postgres_program};
-use crate::harness::{redis, skip};
+use crate::harness::redis;
+use crate::harness::released::{Release, older_program};
 
 const PUT: &str = "curl -sf -o /dev/null -X PUT -d a $STORE/a";
 const PORT: &str = "PORT=${STORE##*:}; PORT=${PORT%%/*}";
@@ -235,17 +236,24 @@ fn a_job_without_a_way_to_a_gate_is_told() {
 }
 
 #[test]
-fn a_gate_of_the_last_release_serves_the_job_but_is_not_enough_for_strict() {
-    let Some(old) = std::env::var_os("FENCEGATE_OLD") else {
-        return skip("FENCEGATE_OLD doesn't name the program of 0.6.0");
+fn a_gate_of_the_last_release_serves_the_job_and_is_enough_for_strict_unless_it_is_0_6() {
+    let Some((old, release)) = older_program() else {
+        return;
     };
     let job = Job::new();
     for case in PROTOCOLS.map(Case::of) {
         let gate = Setup {
-            program: old.clone().into(),
+            program: old.clone(),
             ..case.setup.clone()
         }
         .start(case.port);
+        if release == Release::V0_8 {
+            for flag in ["", "--strict"] {
+                assert_eq!(case.hold(&job, gate.port, flag).is_fine().err, "", "{}", case.url);
+            }
+            assert!(!crate::harness::gate::fences(&gate).is_empty(), "{}", case.url);
+            continue;
+        }
         says(&case.hold(&job, gate.port, "--strict"), 125, "upgrade the gate");
         assert!(crate::harness::gate::fences(&gate).is_empty(), "{}", case.url);
         says(&case.hold(&job, gate.port, ""), 0, "upgrade the gate");
