@@ -4,6 +4,7 @@ use std::fs;
 use std::os::unix::fs::symlink;
 use std::process::{Command, Stdio};
 
+use regex::Regex;
 use tempfile::TempDir;
 
 use crate::harness::backends::{ProgramOutput, installed, program, run};
@@ -115,6 +116,28 @@ fn a_stopped_long_suite_ends_with_its_processes_and_counts_as_not_run() {
     wait_until("its end", || !is_alive(checkout.read("pid").trim()));
     let table = checkout.run(".ci/long --table");
     assert!(table.failed().out.contains("slow | not run"), "{table:?}");
+}
+
+#[test]
+fn each_long_suite_is_in_the_workflow_or_named_as_left_out() {
+    let names = |text: &str, pattern| -> Vec<String> {
+        let pattern = Regex::new(pattern).unwrap();
+        pattern.captures_iter(text).map(|found| found[1].into()).collect()
+    };
+    let mut all = names(&pages::page(".ci/long-suites"), r"(?m)^([^#\s]+) ");
+    let mut named = names(
+        &pages::page(".github/workflows/long.yml"),
+        r"(?m)^ +- \{ suite: ([^,\s]+)",
+    );
+    let page = pages::page("contributing/testing.md");
+    named.extend(names(
+        pages::section(&page, "### On GitHub"),
+        r"(?m)^\| `(\S+)` \| \w",
+    ));
+    all.sort();
+    named.sort();
+    assert!(!all.is_empty());
+    assert_eq!(named, all);
 }
 
 /// A folder with links to the scripts. They take the folder of their link for the checkout.
