@@ -8,7 +8,6 @@ pub mod poll;
 mod ports;
 
 use std::fs::{self, File};
-use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
@@ -40,15 +39,9 @@ impl Process {
     /// Starts a server, and waits until it listens at `port`.
     pub fn listening(command: &mut Command, port: u16) -> Process {
         let log = tempfile::NamedTempFile::new().unwrap();
-        let process = Process::start(command, log.reopen().unwrap());
-        wait_until(&format!("{command:?}"), || {
-            assert!(
-                !process.has_ended(),
-                "{command:?} has ended: {}",
-                fs::read_to_string(&log).unwrap()
-            );
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
+        let mut process = Process::start(command, log.reopen().unwrap());
+        let describe = || format!("{command:?}\n{}", fs::read_to_string(&log).unwrap());
+        poll::wait_until_listening(process.child.get_mut(), port, PATIENCE, describe);
         process
     }
 

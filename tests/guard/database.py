@@ -4,7 +4,6 @@ import os
 import subprocess
 import time
 from contextlib import closing
-from urllib.request import ProxyHandler, build_opener
 
 import psycopg2
 import pymysql
@@ -52,9 +51,7 @@ listeners:
         if "gate" in self.started:
             self.fencegate("reload", "-c", "fence.yaml")
             return
-        web = build_opener(ProxyHandler({}))
-        command = [self.program, "serve", "-c", "fence.yaml"]
-        self.serve("gate", command, lambda: web.open(f"http://{admin}/readyz").close(), user={})
+        self.run_gate("gate", "fence.yaml", admin)
         self.started.add("gate")
 
     def attempt(self, *words, text=""):

@@ -1,5 +1,7 @@
 //! Waits for a state that announces itself by no event. The benches include this file too.
 
+use std::net::TcpStream;
+use std::process::Child;
 use std::time::{Duration, Instant};
 
 /// How long a server may need to start. Some compute for many seconds, and share the cores with all other tests.
@@ -43,4 +45,19 @@ pub fn poll<T>(what: &str, patience: Duration, mut look: impl FnMut() -> Option<
 #[track_caller]
 pub fn wait_for_start(server: &str, mut is_ready: impl FnMut() -> bool) {
     poll(server, START_MAX, || is_ready().then_some(()));
+}
+
+/// `describe` names the server for a failure, and can add its log.
+#[track_caller]
+pub fn wait_until_listening(
+    server: &mut Child,
+    port: u16,
+    patience: Duration,
+    describe: impl Fn() -> String,
+) {
+    let listens = becomes_true(patience, Duration::from_millis(10), || {
+        assert_eq!(server.try_wait().unwrap(), None, "ended: {}", describe());
+        TcpStream::connect(("127.0.0.1", port)).is_ok()
+    });
+    assert!(listens, "doesn't listen: {}", describe());
 }

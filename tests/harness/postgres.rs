@@ -17,12 +17,17 @@ impl Postgres {
     pub fn create(&self, folder: &Path, admin: &str, password: &str, method: &str, sql: &str) {
         fs::write(folder.join("password"), password).unwrap();
         let options = format!("-D data -U {admin} -A {method} --pwfile password -E UTF8 --no-sync");
-        succeed(self.command("initdb").args(options.split(' ')), folder);
+        ran(self
+            .command("initdb")
+            .args(options.split(' '))
+            .current_dir(folder));
         // In the single-user mode, no server has to listen.
         fs::write(folder.join("first.sql"), sql).unwrap();
         let mut single = self.command("postgres");
         single.stdin(File::open(folder.join("first.sql")).unwrap());
-        succeed(single.args(["--single", "-D", "data", "postgres"]), folder);
+        ran(single
+            .args(["--single", "-D", "data", "postgres"])
+            .current_dir(folder));
     }
 
     /// The server for the `data` in this folder, on loopback and without a Unix socket.
@@ -52,11 +57,10 @@ pub fn newest_programs() -> PathBuf {
     newest.unwrap_or("/usr/lib/postgresql".into()).join("bin")
 }
 
-fn succeed(command: &mut Command, folder: &Path) {
-    command
-        .current_dir(folder)
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped());
-    let output = command.output().unwrap();
+/// Runs a command that must succeed.
+#[track_caller]
+pub fn ran(command: &mut Command) {
+    let piped = command.stdout(Stdio::piped()).stderr(Stdio::piped());
+    let output = piped.output().unwrap();
     assert!(output.status.success(), "{command:?}: {output:?}");
 }

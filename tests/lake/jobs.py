@@ -2,7 +2,6 @@
 
 import os
 import random
-import socket
 import subprocess
 import sys
 import time
@@ -17,8 +16,7 @@ from programs import INSTALLED
 HERE = Path(__file__).resolve().parent
 JOB_SECONDS_MAX = 600
 # It keeps a port at which nothing listens.
-CLOSED = socket.socket()
-CLOSED.bind(("127.0.0.1", 0))
+CLOSED = servers.free_address()
 ROWS = b"id,day,name\n1,mon,Ada\n2,mon,Bo\n3,tue,Cy\n4,wed,Di\n"
 # More than the 16 MiB at which mc begins a multipart upload.
 BIG = random.Random(0).randbytes(17 << 20)
@@ -65,7 +63,7 @@ def environment(folder, endpoint, keys):
         "LAKE_PROGRAMS": str(INSTALLED),
         "AWS_ENDPOINT_URL_S3": endpoint,
         # A tool that prefers this variable fails.
-        "AWS_ENDPOINT_URL": f"http://127.0.0.1:{CLOSED.getsockname()[1]}",
+        "AWS_ENDPOINT_URL": f"http://{CLOSED}",
         "AWS_ACCESS_KEY_ID": keys[0],
         "AWS_SECRET_ACCESS_KEY": keys[1],
         "AWS_REGION": s3.REGION,

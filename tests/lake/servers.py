@@ -1,13 +1,12 @@
 """Starts MinIO, SeaweedFS, etcd and the gate on loopback addresses. Each ends when its `ExitStack` is closed."""
 
-import http.client
 import json
 import os
 import signal
 import subprocess
 
 import s3
-from harness import free_port, wait_until
+from harness import free_port, is_healthy, start_server
 from programs import ROOT, find
 
 START_SECONDS_MAX = 120
@@ -79,11 +78,9 @@ def clients(folder, keys):
 
 
 def serve(stack, log, command, variables, address, health):
-    with log.open("w") as output:
-        server = start(stack, command, env=variables, cwd=log.parent, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
-    wait_until(lambda: f"{command[0]}:\n{log.read_text()}", lambda: server.poll() is not None or is_healthy(address, health), START_SECONDS_MAX, 0.2)
-    if server.poll() is not None:
-        raise SystemExit(f"lake: {command[0]} has not started:\n{log.read_text()}")
+    url = f"http://{address}{health}"
+    log.write_text("")
+    start_server(stack, command, log, lambda: is_healthy(url), START_SECONDS_MAX, env=variables, start_new_session=True)
 
 
 def start(stack, command, **options):
@@ -96,17 +93,6 @@ def start(stack, command, **options):
 def kill(process):
     if process.poll() is None:
         os.killpg(process.pid, signal.SIGKILL)
-
-
-def is_healthy(address, path):
-    connection = http.client.HTTPConnection(address, timeout=5)
-    try:
-        connection.request("GET", path)
-        return connection.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
-        return False
-    finally:
-        connection.close()
 
 
 def free_address():

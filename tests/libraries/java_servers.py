@@ -3,7 +3,6 @@
 import re
 import subprocess
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
 
 import redis
 from harness import free_port
@@ -93,8 +92,7 @@ class JavaSite(Site):
     def serve_gate(self, name, text):
         admin = f"127.0.0.1:{self.port(f'{name}_admin')}"
         (self.folder / f"{name}.yaml").write_text(f'{text}admin: {{ bind: "{admin}" }}\nstore: {{ kind: file, path: {name}-marks }}\n')
-        web = build_opener(ProxyHandler({}))
-        self.serve(name, [self.program, "serve", "-c", f"{name}.yaml"], lambda: web.open(f"http://{admin}/readyz").close(), user={})
+        self.run_gate(name, f"{name}.yaml", admin)
 
     def listener(self, store, variant):
         protocol = self.protocols[store]

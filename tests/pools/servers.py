@@ -1,19 +1,16 @@
 """Starts the stores, ZooKeeper, pgbouncer and the gate on loopback addresses. Each ends when its `ExitStack` is closed."""
 
-import math
 import os
 import signal
-import socket
 import subprocess
 from contextlib import suppress
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
 
 import page
 import psycopg2
 import pymysql
 import redis
-from harness import Postgres, free_port, wait_until
+from harness import Postgres, free_port, is_healthy, listens, start_server
 from programs import JAVA, PROGRAMS
 
 # The ports that docs/pools.md names. Each stands for a free one.
@@ -22,8 +19,7 @@ GATE_PORTS = {"postgres": 5433, "mysql": 3307, "redis": 6380}
 # Those of a second gate, which has `missing: pass`.
 PASSING_PORTS = {"postgres": 5434, "mysql": 3308}
 PGBOUNCER, ZOOKEEPER, ADMIN = 6432, 2181, 9090
-# A wait for a server ends when that server answers or has ended.
-PATIENCE = math.inf
+START_SECONDS_MAX = 180
 # pgbouncer refuses to run as root.
 NOBODY = {"user": 65534, "group": 65534, "extra_groups": []} if os.geteuid() == 0 else {}
 
@@ -82,7 +78,7 @@ class Site:
     def start_postgres(self):
         server = Postgres(self.folder / "postgres", "app", self.ports[5432], ["-F"])
         server.create("-E", "UTF8", password="secret")
-        server.start(self.folder / "postgres.log", PATIENCE, self.stack)
+        server.start(self.stack, self.folder / "postgres.log", START_SECONDS_MAX)
         self.sql("postgres", "CREATE DATABASE shop", "postgres")
         self.sql("postgres", TABLE)
         self.sql("postgres", page.gate_user("PostgreSQL"))
@@ -129,25 +125,24 @@ class Site:
         admin = f"127.0.0.1:{admin_port}"
         (self.folder / file).write_text(configuration + f'admin: {{ bind: "{admin}" }}\n')
         (self.folder / "gate.password").write_text("SECRET")
-        web = build_opener(ProxyHandler({}))
-        command = [self.program, "serve", "-c", file]
-        self.serve(name, command, lambda: web.open(f"http://{admin}/readyz").close(), user={})
+        self.run_gate(name, file, admin)
+
+    def run_gate(self, name, file, admin):
+        self.serve(name, [self.program, "serve", "-c", file], lambda: is_healthy(f"http://{admin}/readyz"), user={})
 
     def serve(self, name, command, greet, user=NOBODY):
-        """Returns when `greet` has succeeded."""
-        with (self.folder / f"{name}.log").open("w") as log:
-            server = start(self.stack, command, cwd=self.folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log, **user)
+        """Returns when `greet` has neither failed nor returned False."""
+        log = self.folder / f"{name}.log"
+        log.write_text("")
         refusals = (OSError, psycopg2.OperationalError, pymysql.OperationalError, redis.ConnectionError)
-        wait_until(name, lambda: server.poll() is not None or greet() or True, PATIENCE, 0.2, refusals)
-        if server.returncode is not None:
-            raise SystemExit(f"pools: {name} has not started:\n{self.log(name)}")
+        start_server(self.stack, command, log, lambda: greet() is not False, START_SECONDS_MAX, tolerate=refusals, **user)
 
     def run(self, command, user=NOBODY):
         ended = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, check=False, **user)
         assert ended.returncode == 0, f"{command[0]} has failed:\n{ended.stdout}{ended.stderr}"
 
     def knock(self, port):
-        socket.create_connection(("127.0.0.1", self.ports[port])).close()
+        return listens(self.ports[port])
 
     def log(self, name):
         return (self.folder / f"{name}.log").read_text()

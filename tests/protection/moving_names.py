@@ -6,7 +6,7 @@ import socket
 import threading
 import time
 
-from harness import wait_until
+from harness import listens, wait_until
 from hosts import AS_SERVER, attempt, end_of_log, main, sh, start, until
 from network import Host
 from servers import postgres_in, serve
@@ -46,11 +46,6 @@ def log():
 
 def wait(condition):
     wait_until(lambda: f"a step\n{end_of_log()}", condition, PATIENCE, 0.02)
-
-
-def listens(address, port=PORT):
-    with socket.socket() as probe:
-        return probe.connect_ex((address, port)) == 0
 
 
 def make_secrets():
@@ -147,7 +142,7 @@ def start_redis(has_tls=False):
     for address in [A, B]:
         access = "--requirepass secret --masterauth secret --user gate on >secret +@all"
         start(HERE, f"redis-server --bind {address} {ports} --save '' --dbfilename {address}.rdb {access}")
-        wait(lambda address=address: listens(address))
+        wait(lambda address=address: listens(PORT, address))
         servers[address] = Redis(address, 6379 if has_tls else PORT)
     return servers
 

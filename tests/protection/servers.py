@@ -1,5 +1,7 @@
 """Starts real servers on the host of the stores."""
 
+from contextlib import ExitStack
+
 from harness import Postgres
 from hosts import AS_SERVER, GATE, STORE, sh, start, until
 from sandbox import NOT_AS_ROOT
@@ -16,7 +18,8 @@ def postgres_in(folder, admin, *options, host=STORE, **place):
 
 
 def serve(postgres):
-    postgres.start(LOGS / "all", PATIENCE)
+    """It ends with the sandbox."""
+    postgres.start(ExitStack(), LOGS / "all", PATIENCE)
 
 
 def start_postgres(database):

@@ -12,7 +12,7 @@ import threading
 from contextlib import ExitStack
 from pathlib import Path
 
-from harness import free_port, wait_until
+from harness import free_port, listens, start_server, wait_until
 
 PATIENCE = 60
 
@@ -95,8 +95,8 @@ class Stage(ExitStack):
 
     def redis(self):
         port = free_port()
-        self.spawn(["redis-server", "--bind", "127.0.0.1", "--port", str(port), "--save", ""], "redis.log")
-        until("Redis", lambda: connect(port).close() or True)
+        command = ["redis-server", "--bind", "127.0.0.1", "--port", port, "--save", ""]
+        start_server(self, command, self.folder / "redis.log", lambda: listens(port), PATIENCE)
         return port
 
     def etcd(self):
@@ -104,8 +104,8 @@ class Stage(ExitStack):
         client, peer = f"http://127.0.0.1:{port}", f"http://127.0.0.1:{free_port()}"
         options = f"""--listen-client-urls {client} --advertise-client-urls {client} --listen-peer-urls {peer}
             --initial-advertise-peer-urls {peer} --initial-cluster default={peer} --data-dir etcd"""
-        self.spawn(["etcd", *options.split()], "etcd.log")
-        until("etcd", lambda: "true" in ask(port, "GET", "/health").text)
+        command = ["etcd", *options.split()]
+        start_server(self, command, self.folder / "etcd.log", lambda: "true" in ask(port, "GET", "/health").text, PATIENCE)
         return port
 
 

@@ -35,12 +35,13 @@ prepare() {
 
 start_server() {
     PYTHONPATH=$here python3 -B -c "
+from contextlib import ExitStack
 from pathlib import Path
 from harness import Postgres
 options = ['--fsync=off', '--max_prepared_transactions=2']
 server = Postgres(Path('data').resolve(), 'postgres', $server_port, options, programs=Path('$home/bin'))
 server.create('-E', 'UTF8', '--no-locale')
-server.start(Path('server.log'), 60)"
+server.start(ExitStack(), Path('server.log'), 60)"
 }
 
 start_gate() {

@@ -18,6 +18,7 @@ use crate::harness::gate::sessions::{
 };
 use crate::harness::gate::{Gate, PATIENCE, Pki, wait_until};
 use crate::harness::pages::{blocks, page, section};
+use crate::harness::poll::wait_until_listening;
 
 /// A server in a child process. It is killed on drop.
 struct Server {
@@ -40,10 +41,7 @@ impl Server {
             port,
             child,
         };
-        wait_until("the server", || {
-            assert!(server.child.try_wait().unwrap().is_none(), "the server has ended");
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
+        wait_until_listening(&mut server.child, port, PATIENCE, || "the server".into());
         server
     }
 

@@ -16,10 +16,6 @@ FLAGS = """--headless --disable-gpu --disable-quic --no-first-run --disable-back
     --disable-component-update --disable-dev-shm-usage --no-proxy-server --remote-debugging-pipe""".split()
 
 
-def until(condition, describe):
-    return wait_until(describe, condition, PATIENCE, 0.03)
-
-
 class Browser:
     def __init__(self, folder):
         program = shutil.which(os.environ.get("CHROMIUM", "chromium"))
@@ -68,7 +64,7 @@ class Browser:
     def open(self, url):
         self.call("Page.navigate", url=url)
         # A script that starts before the new document is there would be lost with the old one.
-        until(lambda: self.call("Target.getTargetInfo")["targetInfo"]["title"].endswith("fencegate"), lambda: url)
+        wait_until(url, lambda: self.call("Target.getTargetInfo")["targetInfo"]["title"].endswith("fencegate"), PATIENCE)
 
     def run(self, script):
         answer = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
@@ -76,7 +72,7 @@ class Browser:
         return answer["result"].get("value")
 
     def wait(self, script):
-        until(lambda: self.run(script), lambda: f"{script}\n{self.run('document.body.innerText')}\n{self.errors}")
+        wait_until(lambda: f"{script}\n{self.run('document.body.innerText')}\n{self.errors}", lambda: self.run(script), PATIENCE, 0.03)
 
     def see(self, selector, *texts, then=""):
         """Waits for a visible element with all these texts. The script `then` knows it as `found`."""

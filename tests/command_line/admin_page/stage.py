@@ -9,8 +9,8 @@ import struct
 import subprocess
 import threading
 
-from browser import PATIENCE, until
-from harness import free_port
+from browser import PATIENCE
+from harness import free_port, wait_until
 
 TOKEN = "the-admin-token-of-this-test"
 # Nothing listens on port 1.
@@ -72,7 +72,7 @@ class Stage:
         (self.folder / "token").write_text(TOKEN)
         (self.folder / "fencegate.yaml").write_text(CONFIG % dict(self.ports, folder=folder, backend=backend.server_port))
         self.spawn("redis-server", "--port", "0", "--unixsocket", f"{folder}/redis", "--save", "")
-        until((self.folder / "redis").exists, lambda: "Redis")
+        wait_until("Redis", (self.folder / "redis").exists, PATIENCE)
         self.start_gate()
 
     def spawn(self, *command):
@@ -83,7 +83,7 @@ class Stage:
 
     def start_gate(self):
         self.gate = self.spawn(self.program, "serve", "-c", "fencegate.yaml")
-        until(self.is_ready, lambda: "the gate")
+        wait_until("the gate", self.is_ready, PATIENCE)
 
     def is_ready(self):
         assert self.gate.poll() is None, "the gate has ended"

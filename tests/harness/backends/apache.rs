@@ -1,7 +1,6 @@
 //! Apache with mod_dav. Each instance has its own folder and port.
 
 use std::fs;
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -12,7 +11,7 @@ use tempfile::TempDir;
 
 use super::{free_port, installed};
 use crate::harness::gate::PATIENCE;
-use crate::harness::poll::{PAUSE_MAX, becomes_true};
+use crate::harness::poll::{becomes_true, wait_until_listening};
 use crate::harness::processes::send_signal;
 
 const SERVER: &str = "/usr/sbin/apache2";
@@ -53,15 +52,7 @@ impl Apache {
             .unwrap();
         let mut apache = Apache { folder, port, child };
         let log = || fs::read_to_string(config.with_file_name("error.log")).unwrap_or_default();
-        let listens = becomes_true(PATIENCE, PAUSE_MAX, || {
-            assert!(
-                apache.child.try_wait().unwrap().is_none(),
-                "Apache exited: {}",
-                log()
-            );
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
-        assert!(listens, "Apache does not listen: {}", log());
+        wait_until_listening(&mut apache.child, port, PATIENCE, || format!("apache\n{}", log()));
         apache
     }
 

@@ -2,7 +2,6 @@
 //! own folder and port.
 
 use std::fs;
-use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -11,7 +10,7 @@ use tempfile::TempDir;
 
 use super::{free_port, installed};
 use crate::harness::gate::PATIENCE;
-use crate::harness::poll::{PAUSE_MAX, becomes_true};
+use crate::harness::poll::wait_until_listening;
 
 const SERVER: &str = "/usr/sbin/nginx";
 const MODULE: &str = "/usr/lib/nginx/modules/ngx_http_dav_ext_module.so";
@@ -50,15 +49,7 @@ impl Nginx {
             child,
         };
         let log = || fs::read_to_string(config.with_file_name("error.log")).unwrap_or_default();
-        let listens = becomes_true(PATIENCE, PAUSE_MAX, || {
-            assert!(
-                nginx.child.try_wait().unwrap().is_none(),
-                "nginx exited: {}",
-                log()
-            );
-            TcpStream::connect(("127.0.0.1", port)).is_ok()
-        });
-        assert!(listens, "nginx does not listen: {}", log());
+        wait_until_listening(&mut nginx.child, port, PATIENCE, || format!("nginx\n{}", log()));
         nginx
     }
 }

@@ -10,7 +10,6 @@ mod redis;
 pub mod zookeeper;
 
 use std::fs;
-use std::net::TcpStream;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -26,8 +25,8 @@ pub use self::kubernetes::Kubernetes;
 pub use self::oracle::oracle_program;
 pub use self::redis::{RedisCluster, RedisMember, Sentinels};
 use crate::harness::backends::{free_port, installed};
-use crate::harness::poll::wait_for_start;
-use crate::harness::postgres::{Postgres, newest_programs};
+use crate::harness::poll::{START_MAX, wait_for_start, wait_until_listening};
+use crate::harness::postgres::{Postgres, newest_programs, ran};
 use crate::harness::processes::try_signal;
 
 /// A running lock service. It is killed when it is dropped.
@@ -143,9 +142,8 @@ impl Service {
     }
 
     fn wait(&mut self) {
-        wait_for_start("the lock service", || {
-            assert_eq!(self.child.try_wait().unwrap(), None, "the lock service exited");
-            TcpStream::connect(("127.0.0.1", self.port)).is_ok()
+        wait_until_listening(&mut self.child, self.port, START_MAX, || {
+            "the lock service".into()
         });
     }
 
@@ -285,13 +283,6 @@ fn as_nobody(program: &str) -> Command {
         .process_group(0);
     command.current_dir("/").env_remove("PGPASSWORD");
     command
-}
-
-#[track_caller]
-fn ran(command: &mut Command) {
-    let piped = command.stdout(Stdio::piped()).stderr(Stdio::piped());
-    let output = piped.output().unwrap();
-    assert!(output.status.success(), "{command:?}: {output:?}");
 }
 
 fn is_root() -> bool {

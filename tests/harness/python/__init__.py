@@ -2,6 +2,7 @@
 
 from .ports import free_port
 from .postgres import POSTGRES_PROGRAMS, Postgres
+from .servers import is_healthy, listens, start_server
 from .waiting import wait_until
 
-__all__ = ["POSTGRES_PROGRAMS", "Postgres", "free_port", "wait_until"]
+__all__ = ["POSTGRES_PROGRAMS", "Postgres", "free_port", "is_healthy", "listens", "start_server", "wait_until"]

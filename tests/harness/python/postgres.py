@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from .waiting import wait_until
+from .servers import start_server
 
 POSTGRES_PROGRAMS = max(Path("/usr/lib/postgresql").glob("*/bin"), default=Path("/usr/lib/postgresql/*/bin"))
 AS_NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups") if os.geteuid() == 0 else ()
@@ -39,21 +39,12 @@ class Postgres:
         if sql:
             self._run("postgres", "--single", "-F", "-D", str(self.data), "postgres", text=sql)
 
-    def start(self, log: Path, patience: float, stack: ExitStack | None = None) -> None:
-        """Returns when the server takes logins. It ends with `stack`. Without one, the caller or its sandbox ends it."""
-        with log.open("ab") as out:
-            server = subprocess.Popen(self.command(), cwd=self.data.parent, stdin=subprocess.DEVNULL, stdout=out, stderr=out)
-        if stack:
-            # After KILL, its shared memory would stay.
-            stack.enter_context(server)
-            stack.callback(server.send_signal, signal.SIGQUIT)
-        probe = self._words("pg_isready", "-q", "-h", str(self.sockets or self.address), "-p", str(self.port))
-
-        def is_ready() -> bool:
-            assert server.poll() is None, f"PostgreSQL has ended:\n{log.read_text()[-3000:]}"
-            return subprocess.run([*probe, "-U", self.admin, "-d", "postgres"], cwd="/", check=False).returncode == 0
-
-        wait_until(lambda: f"PostgreSQL\n{log.read_text()[-3000:]}", is_ready, patience, 0.1)
+    def start(self, stack: ExitStack, log: Path, patience: float) -> None:
+        """Returns when the server takes logins."""
+        place = ["-h", str(self.sockets or self.address), "-p", str(self.port)]
+        probe = self._words("pg_isready", "-q", *place, "-U", self.admin, "-d", "postgres")
+        # After KILL, its shared memory would stay.
+        start_server(stack, self.command(), log, lambda: subprocess.call(probe, cwd="/") == 0, patience, signal.SIGQUIT)
 
     def command(self) -> list[str]:
         """For a suite that kills the server and starts it again."""

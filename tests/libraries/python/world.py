@@ -9,7 +9,6 @@ import threading
 from contextlib import closing, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from urllib.request import ProxyHandler, build_opener
 
 import psycopg2
 import pymysql
@@ -44,8 +43,7 @@ class World(servers.Site):
     def serve_gate(self, name, text):
         admin = f"127.0.0.1:{free_port()}"
         (self.folder / f"{name}.yaml").write_text(text + f'admin: {{ bind: "{admin}" }}\nstore: {{ kind: file, path: {name} }}\n')
-        web = build_opener(ProxyHandler({}))
-        self.serve(name, [self.program, "serve", "-c", f"{name}.yaml"], lambda: web.open(f"http://{admin}/readyz").close(), user={})
+        self.run_gate(name, f"{name}.yaml", admin)
 
     def listener(self, store, way):
         port = self.port[store, way] = free_port()
