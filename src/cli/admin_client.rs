@@ -11,13 +11,13 @@ use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{Request, header};
 use serde_json::Value;
+use tokio::runtime::Runtime;
 
 use self::find::Found;
 use super::failed::Failed;
 use super::text::plain;
 use crate::base::Secret;
 use crate::config::read_secret;
-use crate::net::task::Runtime;
 use crate::net::{ClientFiles, ClientTls, Stream, ask, dial};
 
 /// Where the admin address is, and what the client needs to connect to it.

@@ -29,12 +29,13 @@ use std::process::ExitCode;
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
 use clap::error::ContextValue;
 use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
+use tokio::runtime::Runtime;
 
 use self::failed::Failed;
 use crate::base::url::Parts;
 use crate::config::{self, Problem};
 use crate::gate::Config;
-use crate::net::task::{self, Runtime};
+use crate::net::task;
 use crate::{protocols, server};
 
 /// A reverse proxy that checks fencing tokens in front of an unmodified store.

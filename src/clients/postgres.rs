@@ -8,7 +8,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures_util::FutureExt;
 use ring::digest;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
@@ -22,7 +21,6 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::base::Buf;
 use crate::endpoint::tls::{Mode, Tls};
 use crate::net::as_libpq::{self, Checked, UnfitOption};
-use crate::net::task;
 use crate::net::{ClientFiles, Duplex, Session, Stream};
 use crate::wire::postgres::SSL_REQUEST;
 
@@ -98,7 +96,7 @@ pub(crate) async fn log_in(config: &Config, stream: Stream) -> Result<Connection
         version: major.and_then(|major| major.parse().ok()).unwrap_or_default(),
         has_tls,
         ends_gracefully: false,
-        task: task::spawn(connection.map(drop)).abort_handle(),
+        task: tokio::spawn(connection).abort_handle(),
     })
 }
 

@@ -57,33 +57,16 @@ impl Key {
         default: Option<&'static str>,
         example: Option<&'static str>,
     ) -> Key {
-        let is_optional = K::left_out().is_some();
-        Key::of_shape(name, text, K::shape, is_optional, default, example)
-    }
-
-    /// The part that is compiled once for all kinds.
-    #[inline(never)]
-    fn of_shape(
-        name: &'static str,
-        text: &[&str],
-        shape: fn() -> Shape,
-        is_optional: bool,
-        default: Option<&'static str>,
-        example: Option<&'static str>,
-    ) -> Key {
+        let lines: Vec<&str> = text.iter().map(|line| line.trim()).collect();
         Key {
             name: plain_name(name),
-            text: one_line(text),
-            shape: shape(),
+            text: lines.join(" "),
+            shape: K::shape(),
             default,
-            required: default.is_none() && !is_optional,
+            required: default.is_none() && K::left_out().is_none(),
             example,
         }
     }
-}
-
-fn one_line(lines: &[&str]) -> String {
-    lines.iter().map(|line| line.trim()).collect::<Vec<_>>().join(" ")
 }
 
 /// Removes `r#`: the key `match` is a keyword of Rust, so its field is `r#match`.
@@ -100,22 +83,7 @@ impl Reader {
         name: &'static str,
         default: Option<&'static str>,
     ) -> Option<K::Value> {
-        let mut value = K::left_out();
-        self.read_key(map, plain_name(name), default, &mut |reader, item| {
-            value = K::read(reader, item);
-            value.is_some().then(K::shape)
-        });
-        value
-    }
-
-    /// The part that is compiled once for all kinds. `read` gives the shape of a value that it could read.
-    fn read_key(
-        &mut self,
-        map: &Map<'_>,
-        name: &'static str,
-        default: Option<&str>,
-        read: &mut dyn FnMut(&mut Reader, &Item<'_>) -> Option<Shape>,
-    ) {
+        let name = plain_name(name);
         let implied;
         let (node, at) = match (map.entry(name), default) {
             (Some(entry), _) => (&entry.node, entry.at),
@@ -123,14 +91,16 @@ impl Reader {
                 implied = tree::implied(text, map.places.at);
                 (&implied, map.places.at)
             }
-            (None, None) => return,
+            (None, None) => return K::left_out(),
         };
         let item = Item::new(node, at, map.places.path(name));
-        let shape = read(self, &item);
+        let value = K::read(self, &item);
         // Taken also after a problem: the node of a default is dropped here, and its address is used again.
         let respelled = std::mem::take(&mut self.respelled);
-        let shown = shape.and_then(|shape| shape.show(node, &respelled));
+        let value = value?;
+        let shown = K::shape().show(node, &respelled);
         self.shown.extend(shown.map(|json| (item.path, json)));
+        Some(value)
     }
 }
 

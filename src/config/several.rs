@@ -201,7 +201,7 @@ fn several(
     if hosts.len() > HOSTS_MAX {
         return Err(UpstreamError::TooManyHosts { max: HOSTS_MAX });
     }
-    hosts.sort();
+    hosts.sort_unstable();
     if let Some(pair) = hosts
         .windows(2)
         .find(|pair| pair[0].eq_ignore_ascii_case(&pair[1]))

@@ -143,7 +143,7 @@ fn misspelled(folder: &Path) -> Vec<PathBuf> {
         let ends = (0..=parts.len()).map(|at| name.join(PathBuf::from_iter(&parts[at..])));
         stores.extend(ends.map(|path| absolute(&path)).find(|path| may_hold_marks(path)));
     }
-    stores.sort();
+    stores.sort_unstable();
     stores
 }
 
@@ -246,7 +246,7 @@ fn likely_starts(home: Option<&Path>, config: &Path) -> Vec<PathBuf> {
             starts.extend(entries.flatten().map(|entry| entry.path()));
         }
     }
-    starts.sort();
+    starts.sort_unstable();
     starts
 }
 

@@ -38,12 +38,10 @@ impl Node {
             Value::Nothing | Value::Bad => serde_json::Value::Null,
             Value::Text(text) => (**text).into(),
             Value::List(items) => items.iter().map(Node::as_json).collect(),
-            Value::Map(entries) => {
-                let members = entries
-                    .iter()
-                    .map(|entry| (entry.key.to_string(), entry.node.as_json()));
-                serde_json::Value::Object(members.collect())
-            }
+            Value::Map(entries) => entries
+                .iter()
+                .map(|entry| (&*entry.key, entry.node.as_json()))
+                .collect(),
         }
     }
 }

@@ -1,9 +1,8 @@
 //! The options for TLS in the URL of Redis or of a database, as the usual clients spell them. `hold` makes the
 //! TLS connection in the client's place, because it has to add the token.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
-
-use serde_json::{Map, Value};
 
 use super::UrlError;
 use super::options::{Options, Setting, first, flag};
@@ -177,10 +176,8 @@ pub(super) fn setting(option: &str) -> Setting {
 /// For `ssl={"rejectUnauthorized":true}` of node's mysql2: whether the certificate is to be checked. `None` for
 /// other values, also if the object has more members.
 pub(super) fn checks_as_node(setting: &Setting) -> Option<bool> {
-    let mut members: Map<String, Value> = serde_json::from_str(&setting.value).ok()?;
-    let checks = members
-        .remove("rejectUnauthorized")
-        .map_or(Some(true), |value| value.as_bool())?;
+    let mut members: BTreeMap<String, bool> = serde_json::from_str(&setting.value).ok()?;
+    let checks = members.remove("rejectUnauthorized").unwrap_or(true);
     (setting.name == "ssl" && members.is_empty()).then_some(checks)
 }
 

@@ -262,7 +262,7 @@ impl<P: Protocol> Gate<P> {
         let following = P::FAILS_OVER.then(|| {
             let before = replaced.and_then(|before| before.following.as_ref());
             let process = (metrics, context.current_keeper.memos());
-            Following::start(&listener, Some(process), before, &|guide| {
+            Following::start(&listener, Some(process), before, |guide| {
                 P::search(guide, &settings)
             })
         });

@@ -18,7 +18,7 @@ mod table;
 use std::io;
 use std::process::{Child, Command};
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -34,8 +34,6 @@ use super::system_calls::is_fatal;
 use super::via::CaughtPorts;
 use crate::base::addresses::Addresses;
 use crate::endpoint::{Endpoint, Protocol};
-use crate::net::reply::{ReplyTo, reply_channel};
-use crate::net::task::SpawnBoxed;
 
 /// `ADDRESS[,ADDRESS…]=URL`
 pub(super) struct Catch {
@@ -46,7 +44,8 @@ pub(super) struct Catch {
 /// Starts the command under the filter. A process gets the filter of the thread that starts it, so one thread of
 /// `hold` has it. The kernel kills the command when that thread ends, which it does when this is dropped.
 pub(super) struct Catcher {
-    commands: Sender<(Command, ReplyTo<io::Result<Child>>)>,
+    commands: Sender<Command>,
+    children: Receiver<io::Result<Child>>,
     ports: Sender<CaughtPorts>,
     findings: Findings,
 }
@@ -91,13 +90,14 @@ impl Catcher {
         }
         let sockets = Sockets::new()?;
         let program = filter::program(sockets.are_made_here())?;
-        let (commands, to_start) = channel::<(Command, ReplyTo<_>)>();
-        let (installed, listener) = reply_channel();
+        let (commands, to_start) = channel::<Command>();
+        let (started, children) = channel();
+        let (installed, listener) = channel();
         let (ports, opened) = channel();
-        thread::Builder::new().spawn_boxed(move || {
-            installed.send(filter::install(&program));
-            for (mut command, started) in to_start {
-                started.send(command.spawn());
+        thread::Builder::new().spawn(move || {
+            let _the_caller_waits = installed.send(filter::install(&program));
+            for mut command in to_start {
+                let _the_caller_waits = started.send(command.spawn());
             }
         })?;
         let calls = Calls::new(listener.recv().map_err(io::Error::other)??)?;
@@ -107,13 +107,14 @@ impl Catcher {
         };
         let shared = findings.clone();
         // It serves until the process ends, because a job that is being ended still makes other connections.
-        thread::Builder::new().spawn_boxed(move || {
+        thread::Builder::new().spawn(move || {
             if let Ok(ports) = opened.recv() {
                 Supervisor::new(table, allowed, sockets, ports, shared).serve(&calls);
             }
         })?;
         Ok(Catcher {
             commands,
+            children,
             ports,
             findings,
         })
@@ -123,9 +124,8 @@ impl Catcher {
     pub(super) fn spawn(&self, command: Command, ports: CaughtPorts) -> io::Result<Child> {
         let ended = || io::Error::other("a thread of --catch has ended");
         self.ports.send(ports).map_err(|_| ended())?;
-        let (started, child) = reply_channel();
-        self.commands.send((command, started)).map_err(|_| ended())?;
-        let child = child.recv().map_err(|_| ended())?;
+        self.commands.send(command).map_err(|_| ended())?;
+        let child = self.children.recv().map_err(|_| ended())?;
         // Each node needs a port, and each connection two sockets. The command has kept the lower limit.
         let mut limit = getrlimit(Resource::Nofile);
         limit.current = limit.maximum;

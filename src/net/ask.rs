@@ -4,7 +4,6 @@ use std::error::Error;
 use std::io;
 
 use bytes::Bytes;
-use futures_util::FutureExt;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
@@ -32,7 +31,7 @@ pub(crate) struct HttpClient {
     sender: SendRequest<Full<Bytes>>,
     failure: FailureSlot,
     /// Its errors come out of the sender too.
-    _task: JoinSet<()>,
+    _task: JoinSet<hyper::Result<()>>,
 }
 
 impl HttpClient {
@@ -41,7 +40,7 @@ impl HttpClient {
         let stream = TokioIo::new(Duplex::new(stream, Buf::default()));
         let (sender, connection) = handshake(stream).await.map_err(explained)?;
         let mut task = JoinSet::new();
-        task.spawn(connection.map(drop).boxed());
+        task.spawn(connection);
         Ok(HttpClient {
             sender,
             failure,

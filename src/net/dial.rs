@@ -6,7 +6,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
 use tokio::time::Instant;
 
@@ -19,17 +18,7 @@ const PATIENCE_MIN: Duration = Duration::from_secs(1);
 
 /// Connects to one of the addresses of a name. The caller has to limit the time.
 pub(crate) async fn dial(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
-    let began = Instant::now();
-    let addresses = lookup_host(name).await?.collect();
-    connect_to_any(addresses, PATIENCE_MIN.saturating_sub(began.elapsed())).await
-}
-
-/// The part that is compiled once for all types of names.
-fn connect_to_any(
-    addresses: Vec<SocketAddr>,
-    patience: Duration,
-) -> BoxFuture<'static, io::Result<TcpStream>> {
-    Box::pin(try_each(addresses, patience, TcpStream::connect))
+    dial_with(name, PATIENCE_MIN, TcpStream::connect).await
 }
 
 /// Does `attempt` with the addresses of a name, in their order, until one succeeds. The other attempts are
@@ -42,17 +31,9 @@ pub(crate) async fn dial_with<T, E: From<io::Error>, F: Future<Output = Result<T
     attempt: impl Fn(SocketAddr) -> F,
 ) -> Result<T, E> {
     let began = Instant::now();
-    let addresses = lookup_host(name).await?.collect();
-    try_each(addresses, patience.saturating_sub(began.elapsed()), attempt).await
-}
-
-async fn try_each<T, E: From<io::Error>, F: Future<Output = Result<T, E>>>(
-    addresses: Vec<SocketAddr>,
-    patience: Duration,
-    attempt: impl Fn(SocketAddr) -> F,
-) -> Result<T, E> {
+    let addresses: Vec<_> = lookup_host(name).await?.collect();
     let count = u32::try_from(addresses.len()).unwrap_or(u32::MAX).max(1);
-    let head_start = (patience / 2 / count).min(HEAD_START_MAX);
+    let head_start = (patience.saturating_sub(began.elapsed()) / 2 / count).min(HEAD_START_MAX);
     let no_address = || io::Error::new(io::ErrorKind::NotFound, "the name has no address").into();
     let ended = staggered(addresses, head_start, attempt).await;
     ended.map_err(|mut errors| errors.pop().unwrap_or_else(no_address))

@@ -20,7 +20,6 @@ use tracing_subscriber::{Registry, reload};
 pub use self::line::{LINE_BYTES_MAX, Style, VALUE_BYTES_MAX};
 use self::out::{Out, State, Target};
 use super::record;
-use crate::net::task::SpawnBoxed;
 
 /// How the log is written.
 #[derive(Clone, Debug)]
@@ -109,7 +108,7 @@ impl Log {
         let guard = self.guard;
         // On a thread of its own: the guard prints to standard output when the queue is full, and that may
         // block too.
-        let flush = std::thread::Builder::new().spawn_boxed(move || {
+        let flush = std::thread::Builder::new().spawn(move || {
             drop(guard);
             let _gave_up = done.send(());
         });

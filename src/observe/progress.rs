@@ -8,8 +8,6 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::net::task::SpawnBoxed;
-
 /// A step that is under way. Dropping it removes its line from the terminal.
 #[derive(Debug)]
 pub struct Progress {
@@ -28,7 +26,7 @@ impl Progress {
         }
         let (stop, stopped) = mpsc::channel();
         let count = Arc::clone(&done);
-        let thread = thread::Builder::new().spawn_boxed(move || draw(step, &count, total, &stopped));
+        let thread = thread::Builder::new().spawn(move || draw(step, &count, total, &stopped));
         let drawing = thread.ok().map(|thread| (stop, thread));
         Progress { done, drawing }
     }

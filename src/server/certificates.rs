@@ -101,7 +101,7 @@ impl Certificates {
         }
         loop {
             tokio::time::sleep(PERIOD).await;
-            let looked = crate::net::task::spawn_blocking(move || {
+            let looked = tokio::task::spawn_blocking(move || {
                 self.tls.iter().for_each(CertificateFiles::look);
                 self.credentials.iter().for_each(CredentialFiles::look);
                 self.with_clients

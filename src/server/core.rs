@@ -15,7 +15,6 @@ use tokio::task::{self, AbortHandle, JoinSet};
 use crate::base::Idle;
 use crate::gate::{AnyGate, Part};
 use crate::net::SplicePipe;
-use crate::net::task::SpawnBoxed;
 
 /// The number of a listener. It is never used for another listener.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -85,7 +84,7 @@ impl Cores {
             cores.push(Arc::clone(&core));
             std::thread::Builder::new()
                 .name(format!("fencegate-core-{index}"))
-                .spawn_boxed(move || {
+                .spawn(move || {
                     runtime.block_on(run(messages, &core.connections));
                     drop(runtime);
                     core.ended.add_permits(1);

@@ -293,7 +293,7 @@ fn naming_keys(rule: &Value) -> Value {
     drop_defaults(&mut naming_keys);
     if let Some(Value::Array(fences)) = naming_keys.get_mut("fences") {
         fences.iter_mut().for_each(drop_defaults);
-        fences.sort_by_key(Value::to_string);
+        fences.sort_by_cached_key(Value::to_string);
     }
     naming_keys
 }
@@ -322,7 +322,7 @@ fn without_variables(value: Value) -> Value {
         Value::Array(all) => all.into_iter().map(without_variables).collect(),
         Value::Object(all) => {
             let members = all.into_iter();
-            Value::Object(members.map(|(key, one)| (key, without_variables(one))).collect())
+            members.map(|(key, one)| (key, without_variables(one))).collect()
         }
         other => other,
     }

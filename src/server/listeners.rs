@@ -16,7 +16,6 @@ use crate::config::Listener;
 use crate::decide::rules::Fenced;
 use crate::gate::{AnyGate, GateContext, Phase, Siblings};
 use crate::marks::keeper::CurrentKeeper;
-use crate::net::task;
 use crate::observe::Metrics;
 
 /// All listeners of the process.
@@ -263,7 +262,7 @@ impl Listeners {
             self.sockets.push(Socket {
                 bind,
                 owner,
-                accepting: task::spawn(accepting),
+                accepting: tokio::spawn(accepting),
             });
         }
         self.sockets.retain(|socket| {

@@ -203,7 +203,7 @@ async fn end_hold(keeper: Arc<Keeper>, settle_after: SettleAfter) {
     while !keeper.hold_left().is_zero() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let noted = task::spawn_blocking(move || keeper.note_settle_after(settle_after.get())).await;
+    let noted = tokio::task::spawn_blocking(move || keeper.note_settle_after(settle_after.get())).await;
     match noted {
         Ok(Ok(())) => tracing::info!("the wait after the crash is over: raises are possible again"),
         Ok(Err(error)) => {

@@ -189,7 +189,7 @@ pub(super) async fn aside<T: Send + 'static>(
     mut naming: OwnedMutexGuard<Naming>,
     work: impl FnOnce(&mut Naming) -> T + Send + 'static,
 ) -> (OwnedMutexGuard<Naming>, T) {
-    let working = crate::net::task::spawn_blocking(move || {
+    let working = tokio::task::spawn_blocking(move || {
         let outcome = work(&mut naming);
         (naming, outcome)
     });

@@ -71,9 +71,7 @@ impl Note {
         let options = options.read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY);
         let memory = options.open(found.path()).ok()?;
         let owner = memory.metadata().ok()?.uid();
-        let mut json = Vec::new();
-        memory.take(BYTES_MAX).read_to_end(&mut json).ok()?;
-        let note = serde_json::from_slice(&json).ok()?;
+        let note = serde_json::from_reader(io::BufReader::new(memory.take(BYTES_MAX))).ok()?;
         Some(Note {
             is_of_another_user: owner != rustix::process::geteuid().as_raw(),
             ..note

@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use futures_util::FutureExt;
 use tokio::task::JoinSet;
 
 use crate::config::Listener;
@@ -11,9 +10,7 @@ use crate::gate::AnyGate;
 
 /// Checks the backends of all gates. Dropping the result ends the checks.
 pub fn probe(gates: impl Iterator<Item = (Arc<Listener>, Arc<dyn AnyGate>)>) -> JoinSet<()> {
-    gates
-        .map(|(listener, gate)| probe_one(listener, gate).boxed())
-        .collect()
+    gates.map(|(listener, gate)| probe_one(listener, gate)).collect()
 }
 
 async fn probe_one(listener: Arc<Listener>, gate: Arc<dyn AnyGate>) {

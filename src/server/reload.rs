@@ -27,9 +27,10 @@ pub fn changed(before: &[(String, Value)], after: &[(String, Value)]) -> Vec<Str
     }
     let (before, after) = (by_key(before), by_key(after));
     let keys = before.keys().chain(after.keys()).copied();
-    let changed = keys.filter(|key| !means_the_same(key, before.get(key).copied(), after.get(key).copied()));
-    let changed: BTreeSet<String> = changed.cloned().collect();
-    changed.into_iter().collect()
+    let changed: BTreeSet<&String> = keys
+        .filter(|key| !means_the_same(key, before.get(key).copied(), after.get(key).copied()))
+        .collect();
+    changed.into_iter().cloned().collect()
 }
 
 /// Refuses changes of keys that can't change while the process runs.
@@ -263,7 +264,7 @@ impl Watch {
         loop {
             tokio::time::sleep(PERIOD).await;
             let path = self.path.clone();
-            if let Ok(Ok(text)) = crate::net::task::spawn_blocking(move || std::fs::read(path)).await
+            if let Ok(Ok(text)) = tokio::task::spawn_blocking(move || std::fs::read(path)).await
                 && self.seen.as_ref() != Some(&text)
             {
                 self.seen = Some(text);

@@ -12,7 +12,6 @@ use tokio::time::{sleep, timeout};
 
 use crate::clients::aws::Role;
 use crate::gate::Config;
-use crate::net::task;
 use crate::observe::Metrics;
 use crate::server::admin::NotReloaded;
 
@@ -83,7 +82,7 @@ impl Renewal {
             successful,
         );
         Renewal {
-            task: task::spawn(renewing),
+            task: tokio::spawn(renewing),
             listener,
             role,
             hurry,

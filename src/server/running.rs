@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
-use futures_util::FutureExt;
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
@@ -32,7 +31,7 @@ use crate::gate::{Config, Phase};
 use crate::marks::keeper::CurrentKeeper;
 use crate::marks::ledger::SettleAfter;
 use crate::marks::watcher::Watcher;
-use crate::net::{limit_splice_pipes, task};
+use crate::net::limit_splice_pipes;
 use crate::observe::log::Lines;
 use crate::observe::{Metrics, record};
 use crate::server::admin::{self, Admin, Effective, Gates, NotReloaded, Reload, Reloaded};
@@ -164,21 +163,21 @@ impl Running {
             reloads: order,
         };
         let (admin_stop, admin_stopped) = oneshot::channel::<()>();
-        let admin = task::spawn(admin::serve(admin_socket, admin, async {
+        let admin = tokio::spawn(admin::serve(admin_socket, admin, async {
             drop(admin_stopped.await);
             drop(note);
         }));
         let mut tasks = JoinSet::new();
-        tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()).boxed());
-        tasks.spawn(Arc::clone(&proof).poll_upstreams().boxed());
-        tasks.spawn(Naming::maintain(Arc::clone(&naming)).boxed());
-        tasks.spawn(sum_up_refusals(Arc::clone(&metrics)).boxed());
+        tasks.spawn(end_hold(current_keeper.get(), settle_after.clone()));
+        tasks.spawn(Arc::clone(&proof).poll_upstreams());
+        tasks.spawn(Naming::maintain(Arc::clone(&naming)));
+        tasks.spawn(sum_up_refusals(Arc::clone(&metrics)));
         ready.store(true, Ordering::SeqCst);
         let keeper = current_keeper.get();
         let role = if keeper.is_owner() { "active" } else { "standby" };
         tracing::info!(role, fences = keeper.fences(), admin = %bind, "{}", record::READY);
         Ok(Running {
-            certificates: task::spawn(Certificates::of(&config, &metrics).watch()),
+            certificates: tokio::spawn(Certificates::of(&config, &metrics).watch()),
             probes: probe::probe(listeners.gates()),
             admin: (admin_stop, admin),
             roles,
@@ -211,7 +210,7 @@ impl Running {
         let (cores, current_keeper) = (self.cores.clone(), Arc::clone(&self.current_keeper));
         let heartbeat = self
             .tasks
-            .spawn(self.systemd.clone().heartbeat(cores, current_keeper).boxed());
+            .spawn(self.systemd.clone().heartbeat(cores, current_keeper));
         let outcome = loop {
             // No branch loses anything if another one wins.
             let order = tokio::select! {
@@ -234,7 +233,7 @@ impl Running {
     /// connections and answering at the admin address.
     async fn reload_aside(mut self, order: Option<Reload>) -> Running {
         let runtime = Handle::current();
-        let reloading = task::spawn_blocking(move || {
+        let reloading = tokio::task::spawn_blocking(move || {
             let forget_old_names = order.as_ref().is_some_and(|order| order.forget_old_names);
             let outcome = self.reload(&runtime, forget_old_names);
             let _nobody_waits = order.map(|order| order.reply.send(outcome));
@@ -321,7 +320,7 @@ impl Running {
         self.metrics.limit_raises(config.log.max_raises_per_second);
         self.log.set_level(config.log.level);
         self.certificates.abort();
-        self.certificates = task::spawn(Certificates::of(&config, &self.metrics).watch());
+        self.certificates = tokio::spawn(Certificates::of(&config, &self.metrics).watch());
         self.roles.replace(&config, &self.metrics);
         self.effective.store(Arc::new(effective));
         self.gates.store(Arc::new(self.listeners.gates().collect()));

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
-use futures_util::FutureExt;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
@@ -22,7 +21,6 @@ use crate::decide::rules::Misfits;
 use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
 use crate::marks::ledger::etcd::{EtcdLedger, Event, OpenError};
 use crate::marks::ledger::{Found, Ledger, Mark, MemoError, SettleAfter};
-use crate::net::task;
 use crate::observe::events::Role;
 use crate::observe::{Metrics, Turn, record};
 use crate::server::admin::Effective;
@@ -103,7 +101,7 @@ impl Tenures {
                 .is_err()
                 .then_some(store)
         };
-        self.unexamined = task::spawn_blocking(examine).await.unwrap_or_default();
+        self.unexamined = tokio::task::spawn_blocking(examine).await.unwrap_or_default();
     }
 
     /// Takes over the names that other gates have used. `None` if the tenure ends before etcd answers.
@@ -153,7 +151,7 @@ impl Tenures {
         self.note(Turn::Elected, "it owns the store");
         self.hold = JoinSet::new();
         let ending = end_hold(Arc::clone(&keeper), self.settle_after.clone());
-        self.hold.spawn(ending.boxed());
+        self.hold.spawn(ending);
         self.proof.replace_keeper(keeper)
     }
 

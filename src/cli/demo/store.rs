@@ -18,7 +18,7 @@ use tokio::net::TcpListener;
 use crate::base::Buf;
 use crate::cli::failed::Failed;
 use crate::cli::process::because;
-use crate::net::{Duplex, Stream, task};
+use crate::net::{Duplex, Stream};
 
 /// Serve a folder over HTTP (what `fencegate demo` runs as its store)
 #[derive(clap::Args, Debug)]
@@ -54,7 +54,7 @@ async fn serve(args: &StoreArgs) -> Result<(), Failed> {
         let (socket, _) = listener.accept().await.map_err(not_listening())?;
         let socket = TokioIo::new(Duplex::new(Stream::tcp(socket), Buf::default()));
         let serving = http1::Builder::new().serve_connection(socket, TowerToHyperService::new(store.clone()));
-        task::spawn(async { drop(serving.await) });
+        tokio::spawn(async { drop(serving.await) });
     }
 }
 

@@ -1,7 +1,7 @@
 //! Runs a gate for the trial of a draft. It has the draft's listeners at other ports, takes only this host, and keeps its
 //! marks in memory. So a gate that runs with the same file is not disturbed.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
@@ -21,7 +21,7 @@ struct Trial {
     settings: Value,
     admin: SocketAddr,
     /// That of each listener, by its name.
-    ports: HashMap<String, u16>,
+    ports: BTreeMap<String, u16>,
 }
 
 /// `text` is the whole configuration that is about to be written.
@@ -85,7 +85,7 @@ impl Trial {
             sockets.push(TcpListener::bind((ip, 0))?);
             sockets[sockets.len() - 1].local_addr()
         };
-        let (mut listeners, mut ports) = (Vec::new(), HashMap::new());
+        let (mut listeners, mut ports) = (Vec::new(), BTreeMap::new());
         for name in draft.ways.iter().map(|way| &way.listener) {
             let mut all = whole["listeners"].as_array().into_iter().flatten();
             if !ports.contains_key(name) {

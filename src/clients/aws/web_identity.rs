@@ -19,7 +19,7 @@ use super::answer::{Answer, Cause};
 use crate::base::Secret;
 use crate::base::percent::encoded;
 use crate::clients::xml::xml_element;
-use crate::net::{ClientFiles, ClientTls, Stream, Unfit, ask, dial, task};
+use crate::net::{ClientFiles, ClientTls, Stream, Unfit, ask, dial};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct WebIdentity {
@@ -42,7 +42,7 @@ impl WebIdentity {
     /// Reads both files anew, because the platform replaces them.
     pub(super) async fn fetch(&self) -> Result<Credentials, Cause> {
         let own = self.clone();
-        let files = task::spawn_blocking(move || (own.token(), own.tls())).await;
+        let files = tokio::task::spawn_blocking(move || (own.token(), own.tls())).await;
         let (token, tls) = files.map_err(|error| Cause::Unreachable(error.into()))?;
         let (token, tls) = (token?, tls.map_err(|unfit| Cause::Authorities(unfit.what))?);
         let answer = timeout(ANSWER_MAX, self.ask(&token, tls)).await;

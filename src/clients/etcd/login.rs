@@ -16,7 +16,6 @@ use tower::{ServiceExt, service_fn};
 
 use super::{INVALID_ARGUMENT, chain, code_of, needs_login};
 use crate::base::pause::Pause;
-use crate::net::task;
 
 /// Gives the user and the password, or the status that requests then fail with. It is called for each attempt.
 pub(crate) type Credentials = Arc<dyn Fn() -> Result<(String, String), Status> + Send + Sync>;
@@ -101,7 +100,7 @@ impl Login {
             };
             let (tell, attempt) = watch::channel(None);
             let (login, client, credentials) = (self.clone(), client.clone(), Arc::clone(credentials));
-            task::spawn(async move {
+            tokio::spawn(async move {
                 sleep(delay).await;
                 login.attempt(&client, &credentials, &tell).await;
             });

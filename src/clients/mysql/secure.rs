@@ -10,7 +10,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, UnixListener};
 
 use crate::base::Buf;
-use crate::net::{Check, Checked, ClientTls, Contents, Duplex, Like, Stream, task};
+use crate::net::{Check, Checked, ClientTls, Contents, Duplex, Like, Stream};
 use crate::wire::mysql::{ERR, Greeting, HEADER, LOGIN_MAX, OK, header, packet};
 
 /// Logs in over a new connection, with the TLS that `wanted` describes.
@@ -70,7 +70,7 @@ async fn relay(mut library: Side, mut server: Side, wanted: &SslOpts, host: &str
     let mut server = Side::of(tls.upgrade(server.stream).await?);
     server.write(2, &login).await?;
     finish_login(&mut library, &mut server).await?;
-    task::spawn(carry(library, server));
+    tokio::spawn(carry(library, server));
     Ok(())
 }
 

@@ -74,9 +74,8 @@ impl Forgetting {
     }
 
     /// Each `forget_after` once.
-    pub(crate) fn durations(&self) -> Vec<Duration> {
-        let durations: BTreeSet<_> = self.passing.iter().map(|one| one.after).collect();
-        durations.into_iter().collect()
+    pub(crate) fn durations(&self) -> BTreeSet<Duration> {
+        self.passing.iter().map(|one| one.after).collect()
     }
 
     /// Each passing resource starts with exactly one of these. With `after`, each one that goes after this time.
@@ -86,7 +85,7 @@ impl Forgetting {
             .iter()
             .filter(|one| after.is_none_or(|after| after == one.after));
         let mut prefixes: Vec<&str> = chosen.map(|one| one.pattern.prefix()).collect();
-        prefixes.sort();
+        prefixes.sort_unstable();
         prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
         prefixes
     }

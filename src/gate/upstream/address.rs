@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::net::lookup_host;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -15,7 +16,6 @@ use super::Conn;
 use super::route::{Route, Whereabouts};
 use crate::config::{Target, Upstream, Url};
 use crate::decide::proof::{Finding, NoProof};
-use crate::net::erased::join_all_send;
 
 /// Looks for recorded sessions of one server of the configuration.
 pub(crate) struct Lookout<'a> {
@@ -71,10 +71,10 @@ impl Lookout<'_> {
     ///
     /// If an address says nothing about a session, the name is tried: this gate may reach the same server in
     /// another way than the gate that has made the record.
-    pub(crate) async fn look<F: Future<Output = Vec<Finding>> + Send>(
+    pub(crate) async fn look<F: Future<Output = Vec<Finding>>>(
         &self,
         recorded: &[Option<IpAddr>],
-        ask: impl Fn(Visit) -> F + Sync,
+        ask: impl Fn(Visit) -> F,
     ) -> Vec<Finding> {
         let present = match recorded.iter().any(Option::is_some) {
             true => addresses_of(&self.server.url).await,
@@ -82,7 +82,7 @@ impl Lookout<'_> {
         };
         let mut findings: Vec<Option<Finding>> = vec![None; recorded.len()];
         let visits = self.visits(recorded, &present).into_iter();
-        let visited = join_all_send(visits.map(|(visit, deadline)| self.visit(visit, deadline, &ask))).await;
+        let visited = join_all(visits.map(|(visit, deadline)| self.visit(visit, deadline, &ask))).await;
         for (place, finding) in visited.into_iter().flatten() {
             findings[place] = Some(finding);
         }
@@ -111,7 +111,7 @@ impl Lookout<'_> {
             return Vec::new();
         };
         let mut addresses: Vec<IpAddr> = recorded.iter().flatten().copied().collect();
-        addresses.sort();
+        addresses.sort_unstable();
         addresses.dedup();
         addresses.retain(|address| self.may_use(*address, present));
         let now = Instant::now();

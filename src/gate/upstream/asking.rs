@@ -15,7 +15,7 @@ use crate::config::Url;
 /// A server, and the gate's own login there.
 pub(crate) trait Member: Send + Sync + 'static {
     /// A connection after its login.
-    type Link: Send + 'static;
+    type Link: Send;
     type Answer: Send + 'static;
 
     fn open(&self) -> impl Future<Output = Result<Self::Link, PollError>> + Send;

@@ -9,8 +9,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt;
-use futures_util::future::join;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::task::AbortHandle;
@@ -71,7 +69,7 @@ impl Following {
         listener: &Arc<Listener>,
         process: Option<(&Arc<Metrics>, &Arc<Memos>)>,
         before: Option<&Following>,
-        search: &dyn Fn(Guide) -> Option<Search>,
+        search: impl FnOnce(Guide) -> Option<Search>,
     ) -> Following {
         let (metrics, memos) = process.unzip();
         before.inspect(|before| before.stop());
@@ -93,7 +91,7 @@ impl Following {
         let exchange = guide.kept.shared.clone().map(Shared::keep_exchanging);
         let task = search.map(|(search, runtime)| match exchange {
             Some(exchange) => runtime
-                .spawn(join(exchange, search).map(drop).boxed())
+                .spawn(async { tokio::join!(exchange, search) })
                 .abort_handle(),
             None => runtime.spawn(search).abort_handle(),
         });

@@ -12,7 +12,6 @@
 //! old one. `address.rs` finds a session's server again after its name has moved.
 
 mod address;
-mod any_member;
 mod asking;
 mod connect;
 pub(crate) mod demand;

@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use socket2::SockRef;
 
-use crate::net::task::SpawnBoxed;
 use crate::net::{Stream, TcpInfo};
 use crate::observe::paced;
 
@@ -77,9 +76,7 @@ impl SilenceWatch {
         let period = (patience / 12).min(Duration::from_secs(1));
         let mut arrivals = ARRIVALS.lock();
         if arrivals.period.is_none() {
-            std::thread::Builder::new()
-                .name("silence".into())
-                .spawn_boxed(watch)?;
+            std::thread::Builder::new().name("silence".into()).spawn(watch)?;
         }
         if arrivals.period.is_none_or(|present| period < present) {
             arrivals.period = Some(period);

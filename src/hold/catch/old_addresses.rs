@@ -15,7 +15,6 @@ use parking_lot::{Condvar, Mutex};
 use super::servers::Servers;
 use crate::base::addresses::Addresses;
 use crate::hold::say::say;
-use crate::net::task::SpawnBoxed;
 
 #[derive(Default)]
 pub(super) struct OldAddresses {
@@ -49,7 +48,7 @@ impl OldAddresses {
     pub(super) fn start() -> io::Result<Arc<OldAddresses>> {
         let shared = Arc::new(OldAddresses::default());
         let own = Arc::clone(&shared);
-        thread::Builder::new().spawn_boxed(move || own.serve())?;
+        thread::Builder::new().spawn(move || own.serve())?;
         Ok(shared)
     }
 

@@ -10,7 +10,6 @@ use etcd_client::{
     Client, Error, GetOptions, GetResponse, KeyValue, LeaseGrantOptions, ResponseHeader, Txn, TxnOp,
     TxnOpResponse, TxnResponse, WatchOptions, WatchStream,
 };
-use futures_util::FutureExt;
 use tokio::time::{Instant, timeout};
 
 use super::super::servers::{Members, PATIENCE, Pace};
@@ -24,8 +23,7 @@ use crate::base::clock::boot_now;
 use crate::clients::etcd::{self, Credentials, Login, needs_login};
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
-use crate::net::erased::{Answering, Erased, Question, erase};
-use crate::net::{ClientTls, Contents, Unfit, task};
+use crate::net::{ClientTls, Contents, Unfit};
 
 pub(super) struct Cluster {
     members: Members<Member>,
@@ -196,10 +194,7 @@ impl Cluster {
     }
 
     /// The first answer of any member. The request may arrive more than once.
-    async fn ask<T: 'static>(
-        &self,
-        question: impl AsyncFn(Client) -> Result<T, Error>,
-    ) -> Result<T, Trouble> {
+    async fn ask<T>(&self, question: impl AsyncFn(Client) -> Result<T, Error>) -> Result<T, Trouble> {
         self.race(Pace::Usual, question).await
     }
 
@@ -208,28 +203,16 @@ impl Cluster {
         self.last_connection.get()
     }
 
-    async fn race<T: 'static>(
+    async fn race<T>(
         &self,
         pace: Pace,
         question: impl AsyncFn(Client) -> Result<T, Error>,
     ) -> Result<T, Trouble> {
-        let question = |client| erase(question(client));
-        self.race_erased(pace, &question).await.map(Erased::restore)
-    }
-
-    fn race_erased<'a>(
-        &'a self,
-        pace: Pace,
-        question: &'a Question<'_, Client, Error>,
-    ) -> Answering<'a, Trouble> {
-        let asking = self.members.ask(pace, async move |endpoint, member| {
+        let asking = self.members.ask(pace, async |endpoint, member| {
             let (connection, slot) = (self.connection(endpoint, member).await?, &member.connection);
-            let answer = member
-                .login
-                .ask(&connection.client, async |client| question(client).await)
-                .await;
+            let answer = member.login.ask(&connection.client, &question).await;
             if answer.is_ok() && !self.is_checked.replace(true) {
-                task::spawn(timeout(CHECK_MAX, risks::check(connection.client.clone())).map(drop));
+                tokio::spawn(timeout(CHECK_MAX, risks::check(connection.client.clone())));
             }
             if answer.as_ref().err().is_none_or(|error| etcd_says(error, "")) {
                 self.last_connection.set(connection.number);
@@ -246,7 +229,7 @@ impl Cluster {
                 false => error.into(),
             })
         });
-        Box::pin(asking)
+        asking.await
     }
 
     /// The member's connection, or a new one, which connects with its first request.

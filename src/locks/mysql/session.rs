@@ -6,7 +6,6 @@ mod queue;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use mysql_async::prelude::{FromRow, Queryable};
 use mysql_async::{Conn, DriverError, Error, Row};
 use tokio::sync::{Mutex, oneshot};
@@ -290,7 +289,7 @@ impl Link {
         let mut connection = Arc::clone(&self.connection).lock_owned().await;
         let (answer, answered) = oneshot::channel();
         self.tasks
-            .spawn(async move { drop(answer.send(connection.query::<Row, _>(statement).await)) }.boxed());
+            .spawn(async move { drop(answer.send(connection.query::<Row, _>(statement).await)) });
         answered.await.map_err(|_| DriverError::ConnectionClosed)?
     }
 }

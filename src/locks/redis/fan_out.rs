@@ -35,7 +35,7 @@ where
     let (answers, coming) = mpsc::unbounded_channel();
     for server in servers {
         let (server, answers, ask) = (Arc::clone(server), answers.clone(), ask.clone());
-        crate::net::task::spawn(async move {
+        tokio::spawn(async move {
             let turn = tokio::select! {
                 biased;
                 turn = timeout(STEP_TIMEOUT, server.lock_owned()) => turn.ok(),

@@ -247,7 +247,7 @@ async fn look_at_most(redlock: &Redlock, locks: &[String]) -> Result<Vec<Option<
 /// The key on which most servers agree, with the highest number that most servers have reached. A holder
 /// writes its number to most servers, and only a server that answered too late to count can have a higher one.
 fn agreed(mut seen: Vec<Seen>, majority: usize) -> Option<Seen> {
-    seen.sort();
+    seen.sort_unstable();
     let most = seen
         .chunk_by(|a, b| a.key == b.key)
         .find(|same| same.len() >= majority)?;

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 use zookeeper_client::{Acls, Client, CreateMode, Error, MultiWriteError, MultiWriteResult};
 
@@ -15,7 +16,6 @@ use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::warnings::warn;
 use crate::locks::{Trouble, owner};
-use crate::net::erased::join_all;
 
 pub(super) struct Contender {
     sessions: Sessions,

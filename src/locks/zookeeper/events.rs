@@ -14,7 +14,6 @@ use super::link::Link;
 use super::listing::{complete, contender};
 use crate::base::Moment;
 use crate::locks::succession::Record;
-use crate::net::task;
 
 pub(super) struct Events {
     /// The `opened_at` of the link that they come on.
@@ -22,7 +21,7 @@ pub(super) struct Events {
     receiver: UnboundedReceiver<Event>,
     marks: UnboundedSender<u64>,
     last_mark: u64,
-    task: JoinHandle<()>,
+    task: JoinHandle<Option<()>>,
 }
 
 pub(super) enum Event {
@@ -48,9 +47,7 @@ impl Events {
             receiver,
             marks,
             last_mark: 0,
-            task: task::spawn(async move {
-                forward(&client, &path, watcher, marked, &sender).await;
-            }),
+            task: tokio::spawn(async move { forward(&client, &path, watcher, marked, &sender).await }),
         })
     }
 

@@ -1,8 +1,7 @@
 //! Makes the node of a queue and its parents, so that other users can use them too.
 
+use futures_util::future::join_all;
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Error, Permission};
-
-use crate::net::erased::join_all;
 
 /// Makes what is missing of `path`. ZooKeeper removes a container when it is empty, as it does with Curator's.
 pub(super) async fn make(client: &Client, path: &str, has_login: bool) -> Result<(), Error> {

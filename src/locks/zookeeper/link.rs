@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use parking_lot::Mutex;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -22,7 +23,6 @@ use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::Trouble;
 use crate::locks::servers::{PATIENCE, first_answer, within};
-use crate::net::erased::join_all_send;
 
 pub(super) struct Link {
     /// It knows only this member. With several, it would often choose the one that hangs a second time.
@@ -141,7 +141,7 @@ impl Link {
     pub(super) async fn prove(&self, nodes: &[String]) -> Result<Moment, Error> {
         let sent_at = boot_now();
         if self.layout == Layout::Standalone {
-            for stat in join_all_send(nodes.iter().map(|node| self.client.check_stat(node))).await {
+            for stat in join_all(nodes.iter().map(|node| self.client.check_stat(node))).await {
                 stat?.ok_or(Error::NoNode)?;
             }
             return Ok(sent_at.plus(self.timeout));

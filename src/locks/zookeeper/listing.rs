@@ -3,13 +3,13 @@
 //! ZooKeeper keeps no history, but each node counts the children that were ever made in it. That count is the next
 //! child's sequence number. So a number that no listed child has belongs to one that has come and gone.
 
+use futures_util::future::join_all;
 use zookeeper_client::{Client, Error, Stat};
 
 use super::queue::split;
 use super::trouble_of;
 use crate::locks::succession::Record;
 use crate::locks::warnings::warn;
-use crate::net::erased::join_all;
 
 #[derive(Default, Debug)]
 pub(super) struct Listing {

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::timeout;
 use zookeeper_client::{AddWatchMode, Error, EventType, PersistentWatcher, Stat};
 
@@ -14,7 +15,6 @@ use crate::base::{Moment, Token};
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::warnings::warn;
 use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
-use crate::net::erased::join_all;
 
 pub(super) struct ZookeeperObserver {
     sessions: Sessions,
@@ -37,7 +37,7 @@ impl ZookeeperObserver {
     }
 
     /// Asks about the node of each lock, at a member that has caught up.
-    async fn ask_each<T: 'static>(
+    async fn ask_each<T>(
         &mut self,
         locks: &[String],
         question: impl AsyncFn(&Link, &str) -> Result<T, Error>,
@@ -102,7 +102,7 @@ impl ZookeeperObserver {
             let names = names.map(|path| &path[usize::from(!prefix.starts_with('/'))..]);
             locks.extend(names.filter(|name| name.starts_with(prefix)).map(str::to_owned));
         }
-        locks.sort();
+        locks.sort_unstable();
         locks.dedup();
         Some(locks)
     }

@@ -10,10 +10,10 @@
 //! `N` is a sequence number. A node that has or has had children belongs to other locks, and `PARTIES-round`
 //! to a barrier. All else is unknown, and keeps the lock from being free.
 
+use futures_util::future::join_all;
 use zookeeper_client::{Client, Error, Stat};
 
 use crate::locks::{LockState, Number};
-use crate::net::erased::join_all;
 
 #[derive(Default, Debug)]
 pub(super) struct Queue {
@@ -190,7 +190,7 @@ pub(super) fn line_of(names: &[String]) -> Vec<String> {
         .iter()
         .filter_map(|name| Some((place_of(name)?, name)))
         .collect();
-    line.sort();
+    line.sort_unstable();
     line.into_iter().map(|(_, name)| name.clone()).collect()
 }
 

@@ -19,7 +19,6 @@ use crate::base::clock::boot_now;
 use crate::base::pause::Pause;
 use crate::locks::servers::PATIENCE;
 use crate::locks::{OBSERVER_TTL, Trouble, random_id};
-use crate::net::erased::{Answering, Erased, Question, erase};
 
 /// The times of a session.
 #[derive(Clone, Copy)]
@@ -116,37 +115,27 @@ impl Session {
         });
         Session {
             id: random_id(),
-            task: crate::net::task::spawn(Arc::clone(&shared).run(ensemble)),
+            task: tokio::spawn(Arc::clone(&shared).run(ensemble)),
             shared,
         }
     }
 
     /// Asks about the node `path`. The question is asked again after a lost connection, and of each member
     /// that the session moves to. The first answer counts.
-    pub(super) async fn ask<T: 'static>(
+    pub(super) async fn ask<T>(
         &self,
         path: &str,
         question: impl AsyncFn(&Link) -> Result<T, Error>,
     ) -> Result<T, Trouble> {
-        let question = &question;
-        let question = |link: Arc<Link>| erase(async move { question(&link).await });
-        self.ask_erased(path, &question).await.map(Erased::restore)
-    }
-
-    fn ask_erased<'a>(
-        &'a self,
-        path: &'a str,
-        question: &'a Question<'_, Arc<Link>, Error>,
-    ) -> Answering<'a, Trouble> {
         let (mut links, mut end) = (self.shared.link.subscribe(), self.shared.end.subscribe());
-        let asking = async move {
+        let asking = async {
             let mut attempts = FuturesUnordered::new();
             loop {
                 if let Some(trouble) = end.borrow_and_update().clone() {
                     return Err(trouble);
                 }
                 let link = Arc::clone(&links.borrow_and_update());
-                attempts.push(self.retry(link, question));
+                attempts.push(self.retry(link, &question));
                 tokio::select! {
                     biased;
                     Some(answer) = attempts.next() => return answer.map_err(|error| trouble_of(&error, path)),
@@ -156,20 +145,20 @@ impl Session {
             }
         };
         let limit = PATIENCE + 2 * self.shared.patience();
-        let late = move |_| Err(Trouble::Away(format!("no answer within {limit:.1?}")));
-        Box::pin(async move { timeout(limit, asking).await.unwrap_or_else(late) })
+        let late = |_| Err(Trouble::Away(format!("no answer within {limit:.1?}")));
+        timeout(limit, asking).await.unwrap_or_else(late)
     }
 
     /// Asks for as long as this link is the session's.
-    async fn retry(
+    async fn retry<T>(
         &self,
         link: Arc<Link>,
-        question: &Question<'_, Arc<Link>, Error>,
-    ) -> Result<Erased, Error> {
+        question: &impl AsyncFn(&Link) -> Result<T, Error>,
+    ) -> Result<T, Error> {
         while Arc::ptr_eq(&link, &self.link()) {
             // Without a connection the client would keep the question, and send it when nobody expects it.
             if link.is_connected() {
-                match question(Arc::clone(&link)).await {
+                match question(&link).await {
                     Err(Error::SessionMoved) => link.mark_unusable(),
                     Err(error) if is_passing(&error) => {}
                     answer => return answer,

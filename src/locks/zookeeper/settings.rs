@@ -21,7 +21,7 @@ pub(super) fn check(ensemble: &Ensemble, link: &Link) {
              locks and numbers of its own; name only one, or join them with server.N lines in zoo.cfg"
         ));
     }
-    crate::net::task::spawn(async move {
+    tokio::spawn(async move {
         if let Ok(settings) = within(2 * PATIENCE, read(address)).await {
             warnings(&settings, layout, timeout)
                 .iter()

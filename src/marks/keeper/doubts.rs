@@ -206,7 +206,7 @@ impl Doubts {
 
     fn remove_ends(&self, lost: &LostSession) {
         let mut ends = self.ends.lock();
-        ends.sort();
+        ends.sort_unstable();
         for end in lost.ends.iter().rev() {
             if let Ok(at) = ends.binary_search(end) {
                 ends.remove(at);

@@ -7,6 +7,7 @@
 //! - A raise of a forgotten resource reaches the ledger after the deletion, so the store keeps the new mark.
 
 use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
 
 use parking_lot::{Mutex, MutexGuard};
 
@@ -16,7 +17,6 @@ use super::raises::RaiseLog;
 use crate::base::Token;
 use crate::base::clock::wall_ms;
 use crate::marks::ledger::{Audit, Floor, FloorChange, Ledger, Mark, StoreError, change_floors_now};
-use crate::net::reply::reply_channel;
 use crate::observe::Metrics;
 use crate::observe::events::{Happening, Text};
 
@@ -89,9 +89,9 @@ impl FloorWriter {
 
     /// Gives a deletion to the ledger, lets the raises go on, and waits for the answer.
     fn delete(&self, change: &FloorChange, leaving: MutexGuard<'_, ()>) -> Result<(), StoreError> {
-        let (reply, answer) = reply_channel();
+        let (reply, answer) = sync_channel(1);
         self.ledger
-            .change_floors(change.clone(), Box::new(move |result| reply.send(result)));
+            .change_floors(change.clone(), Box::new(move |result| drop(reply.send(result))));
         drop(leaving);
         answer.recv().unwrap_or(Err(StoreError::Closed))
     }

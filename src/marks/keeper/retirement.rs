@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::{Keeper, Work};
 use crate::base::clock::boot_now;
 use crate::marks::ledger::Presence;
-use crate::net::task::SpawnBoxed;
 
 impl Keeper {
     /// The tenure is over. The keeper does nothing more, and the timer stops too.
@@ -25,7 +24,7 @@ impl Keeper {
             keeper.lapse();
         };
         let thread = thread::Builder::new().name("last-answers".to_owned());
-        if !self.awaits_answers() || thread.spawn_boxed(lapse_later).is_err() {
+        if !self.awaits_answers() || thread.spawn(lapse_later).is_err() {
             self.lapse();
         }
     }

@@ -17,7 +17,6 @@ use crate::base::clock::wall_ms;
 use crate::decide::fence::Usage;
 use crate::decide::rules::Forgetting;
 use crate::marks::ledger::{Floor, Mark, Presence, StoreError};
-use crate::net::task::SpawnBoxed;
 use crate::observe::paced;
 
 /// What the keeper tells the thread.
@@ -67,7 +66,7 @@ impl Sweeper {
         if !inbox.has_thread {
             let (keeper, sweeper) = (Arc::downgrade(keeper), Arc::clone(self));
             let thread = std::thread::Builder::new().name("fencegate-forget".into());
-            match thread.spawn_boxed(move || run(&keeper, &sweeper)) {
+            match thread.spawn(move || run(&keeper, &sweeper)) {
                 Ok(_) => inbox.has_thread = true,
                 Err(error) => {
                     tracing::error!(%error, "no mark is forgotten, because the system refuses a thread; reload to try again");

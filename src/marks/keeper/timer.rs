@@ -10,7 +10,6 @@ use parking_lot::{Condvar, Mutex};
 use super::Keeper;
 use crate::base::{Clock, Moment};
 use crate::decide::fence::Key;
-use crate::net::task::SpawnBoxed;
 
 /// The moments that are still to come.
 #[derive(Debug)]
@@ -43,7 +42,7 @@ impl Timer {
         let weak = Arc::downgrade(keeper);
         std::thread::Builder::new()
             .name("fencegate-timer".into())
-            .spawn_boxed(move || run(&weak))
+            .spawn(move || run(&weak))
             .expect("a thread can be started at the start of the process");
     }
 

@@ -24,7 +24,7 @@ mod writer;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Sender, SyncSender, channel, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -50,8 +50,6 @@ use super::{
 };
 use crate::decide::owner::take_over;
 use crate::decide::proof::Leftovers;
-use crate::net::reply::{ReplyTo, reply_channel};
-use crate::net::task::SpawnBoxed;
 
 /// Marks in a folder. If it is dropped without [`Ledger::close`], it commits what is queued, and the next
 /// start takes that for an unclean stop.
@@ -113,7 +111,7 @@ impl FileLedger {
         let (jobs, coming) = channel();
         let writer = std::thread::Builder::new()
             .name("ledger".into())
-            .spawn_boxed(move || writer.run(&coming))
+            .spawn(move || writer.run(&coming))
             .map_err(|e| FileError::from_read("start its thread", &e).at(&file))?;
         let ledger = FileLedger {
             was_marked: shared.marked.load(Ordering::Acquire),
@@ -126,8 +124,8 @@ impl FileLedger {
         Ok((ledger, found))
     }
 
-    fn ask(&self, job: impl FnOnce(ReplyTo<Result<(), StoreError>>) -> Job) -> Result<(), StoreError> {
-        let (reply, answer) = reply_channel();
+    fn ask(&self, job: impl FnOnce(SyncSender<Result<(), StoreError>>) -> Job) -> Result<(), StoreError> {
+        let (reply, answer) = sync_channel(1);
         let _ = self.jobs.send(job(reply));
         answer.recv().unwrap_or(Err(StoreError::Closed))
     }

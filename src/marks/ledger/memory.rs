@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::mpsc::{Sender, channel, sync_channel};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use super::{Audit, AuditEntry, Change, Done, FloorChange, Ledger, Mark, NamedMarks, StoreError, scan_start};
-use crate::net::reply::reply_channel;
-use crate::net::task::SpawnBoxed;
 
 /// A ledger that nothing outlives. It calls each `done` from a thread of its own, so that a caller may hold a
 /// lock in `submit` that its `done` takes.
@@ -41,7 +39,7 @@ impl MemoryLedger {
     pub fn new() -> MemoryLedger {
         let stored = Arc::new(Mutex::new(Stored::default()));
         let (jobs, coming) = channel::<Job>();
-        let thread = std::thread::Builder::new().name("ledger".into()).spawn_boxed({
+        let thread = std::thread::Builder::new().name("ledger".into()).spawn({
             let stored = stored.clone();
             move || coming.into_iter().for_each(|job| job(&stored))
         });
@@ -135,10 +133,10 @@ impl Ledger for MemoryLedger {
 
     fn close(&self, _clean: bool) -> Result<(), StoreError> {
         // This goes through the queue, so that all changes before it are taken.
-        let (closed, answer) = reply_channel();
+        let (closed, answer) = sync_channel(1);
         self.run(move |stored| {
             stored.lock().closed = true;
-            closed.send(());
+            let _ = closed.send(());
         });
         answer.recv().map_err(|_| StoreError::Closed)
     }

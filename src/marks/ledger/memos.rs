@@ -145,11 +145,10 @@ impl Memos {
     }
 
     pub(crate) fn all(&self) -> Result<MemoEntries, MemoError> {
-        let mut all = MemoEntries::new();
-        for memo in Memo::ALL {
-            all.insert(memo, self.read(memo)?);
-        }
-        Ok(all)
+        Memo::ALL
+            .into_iter()
+            .map(|memo| Ok((memo, self.read(memo)?)))
+            .collect()
     }
 
     /// Adds the entries of another store. So the user of a memo must expect several entries about one thing.

@@ -36,7 +36,6 @@ pub(crate) use self::memos::{Memo, MemoEntries, MemoError, Memos};
 use crate::base::{Token, TokenFormat};
 /// How the run before this one has ended, as its marker in the store says.
 pub use crate::decide::owner::Marker as Found;
-use crate::net::reply::reply_channel;
 
 /// A durable mark.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -215,8 +214,8 @@ impl SettleAfter {
 
 /// Changes floors, and waits for the answer.
 pub(crate) fn change_floors_now(ledger: &dyn Ledger, change: FloorChange) -> Result<(), StoreError> {
-    let (reply, answer) = reply_channel();
-    ledger.change_floors(change, Box::new(move |result| reply.send(result)));
+    let (reply, answer) = std::sync::mpsc::sync_channel(1);
+    ledger.change_floors(change, Box::new(move |result| drop(reply.send(result))));
     answer.recv().unwrap_or(Err(StoreError::Closed))
 }
 

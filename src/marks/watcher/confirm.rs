@@ -93,7 +93,7 @@ async fn judge(observer: &mut dyn Observer, open: &mut Vec<Question>) -> Result<
     };
     let (count, mut tokens): (_, Vec<Token>) =
         (same.len(), same.iter().map(|question| question.token).collect());
-    tokens.sort();
+    tokens.sort_unstable();
     tokens.dedup();
     let Some(judging) = observer.judge(&same[0].lock, &tokens) else {
         return Ok(false);

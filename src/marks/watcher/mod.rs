@@ -27,7 +27,7 @@ use crate::base::Token;
 use crate::config::LockService;
 use crate::locks::{Observer, Trouble};
 use crate::marks::keeper::{CurrentKeeper, Issuers, Keeper};
-use crate::net::task::{self, SpawnBoxed};
+use crate::net::task;
 use crate::observe::Metrics;
 
 /// The thread for the lock services of one configuration. It ends when this is dropped.
@@ -139,22 +139,28 @@ fn spawn(
     let (start, mut started) = mpsc::channel(1);
     let thread = std::thread::Builder::new()
         .name("fencegate-locks".into())
-        .spawn_boxed(move || {
-            runtime.block_on(LocalSet::new().run_until(async {
+        .spawn(move || {
+            LocalSet::new().block_on(&runtime, async {
                 started.recv().await?;
                 for (service, questions) in work {
                     if service.config.watch || service.config.confirm {
-                        task::spawn_local(went_back::run(Arc::clone(&service), Arc::clone(&current_keeper)));
+                        tokio::task::spawn_local(went_back::run(
+                            Arc::clone(&service),
+                            Arc::clone(&current_keeper),
+                        ));
                     }
                     if service.config.watch {
-                        task::spawn_local(watch::run(Arc::clone(&service), Arc::clone(&current_keeper)));
+                        tokio::task::spawn_local(watch::run(
+                            Arc::clone(&service),
+                            Arc::clone(&current_keeper),
+                        ));
                     }
                     if service.config.confirm {
-                        task::spawn_local(confirm::run(service, questions));
+                        tokio::task::spawn_local(confirm::run(service, questions));
                     }
                 }
                 started.recv().await
-            }));
+            });
             // A name lookup that hangs must not delay a reload or a stop.
             runtime.shutdown_background();
         })?;

@@ -117,7 +117,7 @@ impl Service {
     /// Asks the service how far these marks and floors have to go down. It blocks the thread.
     pub(crate) fn plan(&self, marks: Marks, floors: Vec<(Floor, bool)>) -> Result<Plan, Trouble> {
         let runtime = task::runtime().map_err(|error| Trouble::Away(error.to_string()))?;
-        let plan = runtime.block_on(LocalSet::new().run_until(self.ask_for_plan(marks, floors)));
+        let plan = LocalSet::new().block_on(&runtime, self.ask_for_plan(marks, floors));
         runtime.shutdown_background();
         plan
     }

@@ -66,7 +66,7 @@ async fn read_marks_again(service: &Arc<Service>, keeper: &Arc<Keeper>) {
 /// Finds the guarded resources that have a mark already. False if the marks can't be read now.
 async fn read_marks(service: &Arc<Service>, keeper: &Arc<Keeper>) -> bool {
     let (service, keeper) = (Arc::clone(service), Arc::clone(keeper));
-    let reading = crate::net::task::spawn_blocking(move || {
+    let reading = tokio::task::spawn_blocking(move || {
         let mut after = None;
         let mut unseen: HashSet<Box<str>> = service
             .guarded

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::Service;
@@ -14,7 +15,6 @@ use crate::base::Token;
 use crate::base::pause::Pause;
 use crate::locks::{LockState, Observer};
 use crate::marks::keeper::{CurrentKeeper, Keeper};
-use crate::net::task::spawn_blocking;
 use crate::observe::events::Actor;
 
 /// What is known of one service.

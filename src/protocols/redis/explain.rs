@@ -16,7 +16,6 @@ use crate::decide::rules::verdict::{Claims, Verdict};
 use crate::decide::rules::{BY_LOCK, Missing, Scope, Sender};
 use crate::gate::upstream::Following;
 use crate::gate::{Asked, Lines, Unit};
-use crate::net::task;
 
 /// Explains the command that is asked about.
 pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
@@ -141,10 +140,13 @@ fn of_scope(rules: &RedisRules, words: &[&[u8]]) -> Option<&'static str> {
 
 /// Asks the server for its command table, and for the keys of the command if the table can't tell them.
 fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc<Table>, Keys), String> {
-    let runtime = task::runtime().map_err(|error| format!("the async runtime can't be started: {error}"))?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(|error| format!("the async runtime can't be started: {error}"))?;
     let answered = runtime.block_on(async {
         let search = |guide| Some(super::follow::search(guide, settings));
-        let following = Following::start(&Arc::new(listener.clone()), None, None, &search);
+        let following = Following::start(&Arc::new(listener.clone()), None, None, search);
         following.primary().await.map_err(std::io::Error::other)?;
         let control = interactive_control(listener, Some(following.route()), settings);
         let table = control.table().await?;

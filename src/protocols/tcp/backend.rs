@@ -121,7 +121,7 @@ impl BackendKeys {
         }
         // The order means nothing, and a reload compares URLs.
         let mut all: Vec<String> = destinations.iter().map(Addresses::to_string).collect();
-        all.sort();
+        all.sort_unstable();
         let (scheme, host) = ("tcp", all.join(","));
         let target = Target::Tcp { host, port: 0 };
         Some(Url { scheme, target })

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
+use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -19,7 +20,6 @@ use super::{Admin, blocking};
 use crate::base::{Reason, Token};
 use crate::marks::keeper::Reset;
 use crate::marks::watcher::{Plan, Service};
-use crate::net::erased::join_all_send;
 
 #[derive(Deserialize, Debug)]
 #[serde(deny_unknown_fields)]
@@ -110,7 +110,7 @@ pub(super) async fn reset(
             Ok::<_, Problem>(())
         });
     }
-    let outcomes = join_all_send(resets).await;
+    let outcomes = join_all(resets).await;
     service.watch_anew();
     outcomes.into_iter().collect::<Result<(), _>>()?;
     Ok(shown(&service, &plan))

@@ -12,7 +12,6 @@ mod fences;
 pub(crate) mod floors;
 mod gates;
 mod guard;
-mod handler;
 mod listeners;
 mod lock_services;
 mod older;
@@ -32,13 +31,13 @@ use arc_swap::ArcSwap;
 use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
 pub use self::effective::Effective;
 use self::guard::Guard;
-use self::handler::{get, post};
 pub use self::listeners::Gates;
 use self::problem::Problem;
 pub use self::reload::{NotReloaded, Reload, Reloaded};
@@ -301,6 +300,6 @@ async fn config(State(admin): State<Admin>) -> Result<Response, Problem> {
 
 /// Does slow work on another thread, because this thread also accepts the clients' connections.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Problem> {
-    let done = crate::net::task::spawn_blocking(work).await;
+    let done = tokio::task::spawn_blocking(work).await;
     done.map_err(|error| Problem::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", error.to_string()))
 }

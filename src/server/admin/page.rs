@@ -4,9 +4,9 @@
 
 use axum::Router;
 use axum::http::header;
+use axum::routing::get;
 
 use super::Admin;
-use super::handler::get;
 
 /// Only the page's own files run, text never becomes markup, and no other site can frame the page.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use axum::response::Response;
 use axum::{Extension, Router};
-use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
@@ -76,7 +75,7 @@ pub async fn serve(listener: TcpListener, admin: Admin, stop: impl Future<Output
                         activity.clone(),
                         closed.clone(),
                     );
-                    open.push((connections.spawn(serving.boxed()), activity));
+                    open.push((connections.spawn(serving), activity));
                 }
                 Err(error) => {
                     paced!(warn, %error, "the admin address can't accept a connection");

@@ -296,7 +296,7 @@ fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
     if jobs.is_empty() || jobs.iter().any(|jobs| jobs.addr().is_loopback()) {
         jobs.push(ip.into());
     }
-    jobs.sort();
+    jobs.sort_unstable();
     jobs.dedup();
     Ok(ip)
 }

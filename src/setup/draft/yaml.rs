@@ -92,12 +92,10 @@ impl Yaml {
         match self {
             Yaml::Text(text) => text.replace("${", "$${").into(),
             Yaml::List(entries) => entries.iter().map(Yaml::as_written).collect(),
-            Yaml::Map(entries) => {
-                let members = entries
-                    .iter()
-                    .map(|(key, value)| (key.to_string(), value.as_written()));
-                serde_json::Value::Object(members.collect())
-            }
+            Yaml::Map(entries) => entries
+                .iter()
+                .map(|(key, value)| (*key, value.as_written()))
+                .collect(),
             Yaml::Commented(value, _) => value.as_written(),
             Yaml::Absent => serde_json::Value::Null,
         }

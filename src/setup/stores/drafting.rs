@@ -69,13 +69,11 @@ pub(super) async fn with_peers(
     servers: &[String],
     sentinels: &[String],
 ) -> io::Result<Vec<IpAddr>> {
-    let mut allowed = vec![gate];
+    let mut allowed = BTreeSet::from([gate]);
     for peer in servers.iter().filter(|_| servers.len() > 1).chain(sentinels) {
         allowed.extend(lookup_host(peer).await?.map(|address| address.ip()));
     }
-    allowed.sort();
-    allowed.dedup();
-    Ok(allowed)
+    Ok(allowed.into_iter().collect())
 }
 
 /// A lock-down that leaves these servers open only to these addresses. `servers` has `HOST:PORT`, or several with commas.

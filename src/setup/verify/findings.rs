@@ -1,7 +1,6 @@
 //! The outcomes of the checks at each place, and what follows from all of them.
 
 use std::collections::BTreeMap;
-use std::iter;
 
 use crate::setup::outcome::{Outcome, Severity};
 use crate::setup::place::Place;
@@ -74,7 +73,7 @@ impl<'p> Findings<'p> {
     pub(super) fn new(place: &'p Place, of_gate: Outcome) -> Findings<'p> {
         Findings {
             place,
-            outcomes: iter::once((Check::Gate, of_gate)).collect(),
+            outcomes: BTreeMap::from([(Check::Gate, of_gate)]),
             has_upstream: false,
             left: None,
         }

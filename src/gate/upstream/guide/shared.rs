@@ -73,7 +73,7 @@ impl Shared {
     pub(super) async fn keep_exchanging(self: Arc<Self>) {
         loop {
             let shared = Arc::clone(&self);
-            let _ends_with_the_process = crate::net::task::spawn_blocking(move || shared.exchange()).await;
+            let _ends_with_the_process = tokio::task::spawn_blocking(move || shared.exchange()).await;
             let _no_news = tokio::time::timeout(PERIOD, self.has_news.notified()).await;
         }
     }

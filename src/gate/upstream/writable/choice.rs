@@ -284,7 +284,7 @@ impl Memory {
 
     /// Two hosts take writes. After a quick switch-over, the answer of one may only be out of date.
     fn between(&mut self, hosts: &[Host], mut both: [usize; 2], present: Option<usize>) -> Option<Finding> {
-        both.sort();
+        both.sort_unstable();
         let [one, other] = both.map(|at| &hosts[at]);
         let began = one.writable_since.max(other.writable_since);
         let is_confirmed = |host: &Host| host.polled.as_ref().map(|polled| polled.asked_at) >= began;

@@ -6,14 +6,12 @@ mod choice;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-use futures_util::FutureExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use self::choice::{Host, Memory};
 pub(crate) use self::choice::{Role, Timeline};
 use super::address::addresses_of;
-use super::any_member::AnyMember;
 use super::asking::{Member, PollError, PollTimes, keep_asking};
 use super::guide::{Finding, Guide, Search};
 use crate::config::{Upstream, Url};
@@ -26,24 +24,24 @@ pub(crate) fn search_writable<M: Member<Answer = Role>>(
 ) -> Search {
     let upstream = &guide.listener.upstream;
     let Some(several) = upstream.url.several() else {
-        let (member, url) = (AnyMember::new(member(upstream.clone())), upstream.url.clone());
-        return Box::pin(watch_one(guide, AnyMember::new(ByName { member, url })));
+        let (member, url) = (member(upstream.clone()), upstream.url.clone());
+        return Box::pin(watch_one(guide, ByName { member, url }));
     };
     let members = several
         .hosts
         .iter()
-        .map(|host| AnyMember::new(member(upstream.at(host))))
+        .map(|host| member(upstream.at(host)))
         .collect();
     Box::pin(follow(guide, several.hosts, members))
 }
 
-async fn follow(guide: Guide, urls: Vec<Url>, members: Vec<AnyMember<Role>>) {
+async fn follow<M: Member<Answer = Role>>(guide: Guide, urls: Vec<Url>, members: Vec<M>) {
     let times = PollTimes::of_search(guide.listener.upstream.connect_timeout);
     let (sender, mut answers) = mpsc::channel(members.len());
     let mut tasks = JoinSet::new();
     for (at, member) in members.into_iter().enumerate() {
         let sender = sender.clone();
-        tasks.spawn(async move { keep_asking(&member, times, &Notify::new(), (at, sender)).await }.boxed());
+        tasks.spawn(async move { keep_asking(&member, times, &Notify::new(), (at, sender)).await });
     }
     let mut hosts: Vec<Host> = urls.into_iter().map(Host::new).collect();
     while let Some((at, polled)) = answers.recv().await {
@@ -59,20 +57,19 @@ async fn follow(guide: Guide, urls: Vec<Url>, members: Vec<AnyMember<Role>>) {
 }
 
 /// Only reports. The clients of a single server keep it, whatever it is.
-async fn watch_one(guide: Guide, member: AnyMember<Role>) {
+async fn watch_one<M: Member<Answer = Role>>(guide: Guide, member: M) {
     let upstream = &guide.listener.upstream;
     let times = PollTimes {
         pause: SINGLE_PAUSE,
         patience: upstream.connect_timeout,
     };
-    let (sender, mut answers) = mpsc::channel::<(usize, _)>(1);
+    let (sender, mut answers) = mpsc::channel(1);
     let mut task = JoinSet::new();
-    let asking = async move {
+    task.spawn(async move {
         tokio::time::sleep(SINGLE_PAUSE).await;
-        keep_asking(&member, times, &Notify::new(), (0, sender)).await;
-    };
-    task.spawn(asking.boxed());
-    while let Some((_, polled)) = answers.recv().await {
+        keep_asking(&member, times, &Notify::new(), ((), sender)).await;
+    });
+    while let Some(((), polled)) = answers.recv().await {
         let (state, trouble) = match polled.answer.map(|role| (role.replica, role.is_cluster_up)) {
             Ok((_, Some(false))) => (UpstreamState::NoPrimary, Some(CLUSTER_DOWN.into())),
             Ok((None, _)) => (UpstreamState::Primary, None),

@@ -1,6 +1,7 @@
 //! What operators do with a prefix: look at it without owning it, and adopt it after its history was lost.
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
+use tokio::runtime::Runtime;
 
 use super::cluster::{Answer as _, Cluster, keys_read};
 use super::floors::HeldFloors;
@@ -12,7 +13,6 @@ use super::{OpenError, all, memos, new_runtime};
 use crate::base::clock::wall_ms;
 use crate::decide::owner::settled_in;
 use crate::marks::ledger::{AuditEntry, Floors, Found, MemoEntries, NamedMarks};
-use crate::net::task::Runtime;
 
 /// A prefix at one revision, read without owning it.
 pub struct Reader {

@@ -21,7 +21,6 @@ use super::settings::{DEADLINE, Settings};
 use super::stamps::{Stamp, Stamps};
 use super::values::Keys;
 use crate::locks::random_id;
-use crate::net::erased::{Erased, Question, erase};
 
 /// All members, and the keys that this instance uses there.
 pub(super) struct Cluster {
@@ -46,7 +45,7 @@ pub(super) struct Parts {
 }
 
 /// An answer with a header, which says where it comes from.
-pub(super) trait Answer: 'static {
+pub(super) trait Answer {
     fn header(&self) -> Option<&ResponseHeader>;
 
     fn origin(&self) -> Result<Origin, Failure> {
@@ -216,7 +215,7 @@ impl Cluster {
     /// The same at one member.
     pub(super) async fn catch_up_at(&self, at: usize, deadline: Duration) -> Result<(), Failure> {
         let asking = self.ask_at(at, deadline, async |client| self.delete_nothing(client).await);
-        asking.await.map(drop)
+        Box::pin(asking).await.map(drop)
     }
 
     async fn delete_nothing(&self, mut client: Client) -> Result<DeleteResponse, etcd_client::Error> {
@@ -229,7 +228,8 @@ impl Cluster {
         T: Answer,
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        self.ask_within(DEADLINE, request).await
+        // The future is large, and each caller's future would be too.
+        Box::pin(self.ask_within(DEADLINE, request)).await
     }
 
     /// The same, with this time for each member.
@@ -238,15 +238,9 @@ impl Cluster {
         T: Answer,
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        let request = &request;
-        let ask_at = |at| erase(self.ask_at(at, deadline, request));
-        self.ask_in_turn(&ask_at).await.map(Erased::restore)
-    }
-
-    async fn ask_in_turn(&self, ask_at: &Question<'_, usize, Failure>) -> Result<Erased, Failure> {
         let (first, mut failure) = (self.preferred(), None);
         for at in self.order() {
-            let found = match ask_at(at).await {
+            let found = match self.ask_at(at, deadline, &request).await {
                 Ok(answer) => {
                     self.prefer(first, at);
                     self.answered(at);
@@ -288,18 +282,11 @@ impl Cluster {
 
     /// Sends one request to one member. If the login has expired, it logs in again and repeats the request,
     /// all within the deadline. The answer may be of any history.
-    pub(super) async fn on<T: 'static, F>(
-        &self,
-        at: usize,
-        deadline: Duration,
-        request: F,
-    ) -> Result<T, Failure>
+    pub(super) async fn on<T, F>(&self, at: usize, deadline: Duration, request: F) -> Result<T, Failure>
     where
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        let request = |client| erase(request(client));
-        let answer = self.members[at].ask(&self.settings, deadline, &request).await;
-        answer.map(Erased::restore)
+        self.members[at].ask(&self.settings, deadline, request).await
     }
 
     /// Notes that a member has another history, and gives the failure that says so.

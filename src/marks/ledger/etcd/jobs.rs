@@ -1,13 +1,13 @@
 //! The requests from the ledger to the agent's thread, and the callers that wait for their answers.
 
 use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use super::cluster::Cluster;
 use super::pages::{ReadError, audit_trail, scan};
 use super::values;
 use crate::marks::ledger::{AuditEntry, Change, Done, FloorChange, NamedMarks, StoreError, tell};
-use crate::net::reply::ReplyTo;
 
 /// A request to the agent's thread. The keeper bounds how many raises wait at once, and so the length of the
 /// queue.
@@ -18,11 +18,11 @@ pub(super) enum Job {
         prefix: String,
         after: Option<String>,
         limit: usize,
-        reply: ReplyTo<Result<NamedMarks, StoreError>>,
+        reply: SyncSender<Result<NamedMarks, StoreError>>,
     },
-    AuditTrail(usize, ReplyTo<Result<Vec<AuditEntry>, StoreError>>),
-    Settle(Duration, ReplyTo<Result<(), StoreError>>),
-    Close(bool, ReplyTo<Result<(), StoreError>>),
+    AuditTrail(usize, SyncSender<Result<Vec<AuditEntry>, StoreError>>),
+    Settle(Duration, SyncSender<Result<(), StoreError>>),
+    Close(bool, SyncSender<Result<(), StoreError>>),
 }
 
 /// Why the writing has ended.
@@ -30,7 +30,7 @@ pub(super) enum WriterExit {
     /// The tenure is over, for this reason.
     Over(String),
     /// The ledger was closed, with this result. The caller gets it once everything is done.
-    Closed(ReplyTo<Result<(), StoreError>>, Result<(), StoreError>),
+    Closed(SyncSender<Result<(), StoreError>>, Result<(), StoreError>),
 }
 
 /// A caller that waits for an answer. If it is dropped without one, the answer is that this instance is not
@@ -86,13 +86,13 @@ pub(super) fn read_aside(cluster: &Arc<Cluster>, job: Job) -> Option<Job> {
             after,
             limit,
             reply,
-        } => crate::net::task::spawn_local(async move {
+        } => tokio::task::spawn_local(async move {
             let found = scan(&cluster, (&prefix, after.as_deref()), limit, 0).await;
-            reply.send(found.map_err(|unread| unread.told()));
+            let _gone = reply.send(found.map_err(|unread| unread.told()));
         }),
-        Job::AuditTrail(limit, reply) => crate::net::task::spawn_local(async move {
+        Job::AuditTrail(limit, reply) => tokio::task::spawn_local(async move {
             let found = audit_trail(&cluster, limit, 0).await;
-            reply.send(found.map_err(|unread| unread.told()));
+            let _gone = reply.send(found.map_err(|unread| unread.told()));
         }),
         Job::Change(_) | Job::Floors(..) | Job::Settle(..) | Job::Close(..) => return Some(job),
     };

@@ -101,7 +101,7 @@ impl Lifecycle {
         if !self.has_checked_versions.replace(true) {
             for at in self.cluster.order() {
                 // It ends with this thread at the latest.
-                crate::net::task::spawn_local(version::check(self.cluster.clone(), at));
+                tokio::task::spawn_local(version::check(self.cluster.clone(), at));
             }
         }
         self.status.lock().owner.clone_from(&seen.owner);
@@ -261,12 +261,12 @@ impl Lifecycle {
                 }
                 // Drops each job that still comes, which answers it. This ends when nobody holds the ledger
                 // any more.
-                crate::net::task::spawn_local(async move { while queue.recv().await.is_some() {} });
+                tokio::task::spawn_local(async move { while queue.recv().await.is_some() {} });
                 true
             }
             WriterExit::Closed(reply, result) => {
                 self.status.lock().role = Role::Closed;
-                reply.send(result);
+                let _gone = reply.send(result);
                 false
             }
         }

@@ -13,7 +13,6 @@ use tonic::transport::Endpoint;
 use super::failure::Failure;
 use super::settings::{DEADLINE, Settings};
 use crate::clients::etcd::{self, Credentials, Login};
-use crate::net::erased::{Answering, Erased, Question};
 
 pub(super) struct Member {
     pub(super) endpoint: String,
@@ -46,26 +45,14 @@ impl Member {
     }
 
     /// Sends one request. The deadline includes the wait for a connection and for a login.
-    pub(super) fn ask<'a>(
-        &'a self,
-        settings: &'a Settings,
-        deadline: Duration,
-        request: &'a Question<'_, Client, etcd_client::Error>,
-    ) -> Answering<'a, Failure> {
-        Box::pin(self.connect_and_ask(settings, deadline, request))
-    }
-
-    async fn connect_and_ask(
+    pub(super) async fn ask<T>(
         &self,
         settings: &Settings,
         deadline: Duration,
-        request: &Question<'_, Client, etcd_client::Error>,
-    ) -> Result<Erased, Failure> {
+        request: impl AsyncFn(Client) -> Result<T, etcd_client::Error>,
+    ) -> Result<T, Failure> {
         let connection = self.connection(settings).await?;
-        let asking = self
-            .login
-            .ask(&connection.client, async |client| request(client).await);
-        let Ok(answer) = timeout(deadline, asking).await else {
+        let Ok(answer) = timeout(deadline, self.login.ask(&connection.client, request)).await else {
             if !connection.is_opening() {
                 self.give_up(&connection);
             }

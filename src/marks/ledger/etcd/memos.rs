@@ -2,6 +2,7 @@
 //! nothing of what the agent knows about etcd.
 
 use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
 
 use etcd_client::{Compare, CompareOp, GetOptions, Txn, TxnOp, TxnResponse};
 use serde::de::DeserializeOwned;
@@ -18,12 +19,11 @@ use super::values::Keys;
 use super::{OpenError, spawn};
 use crate::marks::ledger::memos::{Memo, MemoEntries, Memos, Place, PlaceError, decode};
 use crate::marks::ledger::{FoundId, MarksId};
-use crate::net::reply::{ReplyTo, reply_channel};
 
 struct InEtcd {
     keys: Keys,
     /// [`Memos`] makes one request at a time.
-    requests: UnboundedSender<(Txn, ReplyTo<Result<TxnResponse, Failure>>)>,
+    requests: UnboundedSender<(Txn, SyncSender<Result<TxnResponse, Failure>>)>,
 }
 
 /// The memos, and what starts their task on the agent's thread. The task ends with that thread.
@@ -32,9 +32,9 @@ pub(super) fn open(cluster: Arc<Cluster>) -> (Memos, impl FnOnce() -> JoinHandle
     let keys = cluster.keys.clone();
     let memos = Memos::at(InEtcd { keys, requests });
     let start = move || {
-        crate::net::task::spawn_local(async move {
+        tokio::task::spawn_local(async move {
             while let Some((transaction, reply)) = queue.recv().await {
-                reply.send(Box::pin(transact(&cluster, &transaction)).await);
+                let _gone = reply.send(Box::pin(transact(&cluster, &transaction)).await);
             }
         })
     };
@@ -103,7 +103,7 @@ async fn transact(cluster: &Cluster, transaction: &Txn) -> Result<TxnResponse, F
 
 impl InEtcd {
     fn ask(&self, transaction: Txn) -> Result<TxnResponse, PlaceError> {
-        let (reply, answer) = reply_channel();
+        let (reply, answer) = sync_channel(1);
         drop(self.requests.send((transaction, reply)));
         match answer.recv().map_err(|_| "the store is closed")? {
             Err(Failure::RequestTooLarge) => {

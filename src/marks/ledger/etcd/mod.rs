@@ -33,10 +33,12 @@ mod version;
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::runtime::Runtime;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
@@ -61,8 +63,7 @@ use super::{
     AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, MarksId, Memos, NamedMarks,
     Presence, Sessions, StoreError,
 };
-use crate::net::reply::{ReplyTo, reply_channel};
-use crate::net::task::{self, Runtime, SpawnBoxed};
+use crate::net::task;
 
 /// A change of the ownership. Events come in the order in which they happen.
 pub enum Event {
@@ -231,12 +232,12 @@ impl Agent {
             // These tasks end with the thread.
             let (cluster, probe, spaces) = shared;
             for at in cluster.order() {
-                task::spawn_local(Arc::clone(&spaces).run(Arc::clone(&cluster), at));
+                tokio::task::spawn_local(Arc::clone(&spaces).run(Arc::clone(&cluster), at));
             }
             if cluster.settings.endpoints.len() > 1 {
-                task::spawn_local(route::prefer_quick_members(Arc::clone(&cluster)));
+                tokio::task::spawn_local(route::prefer_quick_members(Arc::clone(&cluster)));
             }
-            task::spawn_local(probe.run(cluster));
+            tokio::task::spawn_local(probe.run(cluster));
             Box::pin(lifecycle.run()).await;
         })?;
         Ok(Agent {
@@ -342,7 +343,7 @@ fn spawn<F: Future<Output = ()>>(
         .name("fencegate-etcd".into())
         // A build without optimization keeps several copies of etcd's large client on the stack.
         .stack_size(16 * 1024 * 1024)
-        .spawn_boxed(move || runtime.block_on(tokio::task::LocalSet::new().run_until(work())))
+        .spawn(move || tokio::task::LocalSet::new().block_on(&runtime, work()))
         .map_err(|error| OpenError::Failed(format!("the store's thread can't be started: {error}")))
 }
 
@@ -385,14 +386,11 @@ impl EtcdLedger {
         self.tenure.set_watchdog(watchdog);
     }
 
-    fn ask<T: 'static>(
-        &self,
-        job: impl FnOnce(ReplyTo<Result<T, StoreError>>) -> Job,
-    ) -> Result<T, StoreError> {
+    fn ask<T>(&self, job: impl FnOnce(SyncSender<Result<T, StoreError>>) -> Job) -> Result<T, StoreError> {
         if self.tenure.over().is_some() {
             return Err(StoreError::NotOwner);
         }
-        let (reply, answer) = reply_channel();
+        let (reply, answer) = sync_channel(1);
         self.jobs.send(job(reply)).map_err(|_| StoreError::NotOwner)?;
         answer.recv().unwrap_or(Err(StoreError::NotOwner))
     }

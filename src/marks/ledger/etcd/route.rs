@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::cluster::Cluster;
 use super::settings::DEADLINE;
 use crate::base::pause::Pause;
-use crate::net::erased::join_all;
 
 /// The way of one task through the members.
 pub(super) struct Route<'c> {

@@ -2,6 +2,7 @@
 //! calls are answered at once.
 
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::sync_channel;
 
 use super::FileLedger;
 use super::inbox::Cover;
@@ -9,7 +10,6 @@ use super::journal_state::Note;
 use super::writer::Job;
 use crate::decide::proof::{Leftovers, NameId, Reach, Session, Settled};
 use crate::marks::ledger::{Done, Sessions, StoreError, Uses};
-use crate::net::reply::reply_channel;
 
 impl FileLedger {
     /// The caller takes on the duty to join each resource before it is used.
@@ -56,8 +56,8 @@ impl Sessions for FileLedger {
             self.post(note, None);
             return Ok(());
         }
-        let (reply, answer) = reply_channel();
-        let done: Done = Box::new(move |result| reply.send(result));
+        let (reply, answer) = sync_channel(1);
+        let done: Done = Box::new(move |result| drop(reply.send(result)));
         self.post(note, Some((done, Cover::Everything)));
         answer.recv().unwrap_or(Err(StoreError::Closed))
     }

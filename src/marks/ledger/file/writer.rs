@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender};
 use std::time::{Duration, Instant};
 
 use parking_lot::RwLock;
@@ -27,7 +27,6 @@ use super::slack::Slack;
 use super::store::{Store, Unfinished};
 use crate::marks::ledger::gathering::Gathering;
 use crate::marks::ledger::{Change, Done, FloorChange, Found, StoreError, tell};
-use crate::net::reply::ReplyTo;
 
 /// What the ledger's thread shares with the threads that use the ledger.
 pub(super) struct Shared {
@@ -64,8 +63,8 @@ pub(super) enum Job {
     /// The inbox has its first note, or the first one that a caller waits for.
     Notes,
     Floors(FloorChange, Done),
-    Settle(Duration, ReplyTo<Result<(), StoreError>>),
-    Close(bool, ReplyTo<Result<(), StoreError>>),
+    Settle(Duration, SyncSender<Result<(), StoreError>>),
+    Close(bool, SyncSender<Result<(), StoreError>>),
     Stop,
 }
 
@@ -124,10 +123,10 @@ impl Writer {
                     }
                 }
                 Some(Job::Settle(wait, reply)) => {
-                    reply.send(self.set_settle(wait));
+                    let _ = reply.send(self.set_settle(wait));
                 }
                 Some(Job::Close(clean, reply)) => {
-                    reply.send(self.close(clean));
+                    let _ = reply.send(self.close(clean));
                 }
                 Some(Job::Stop) => break,
                 None if self.is_journal_due() || self.needs_commit() => self.batch(Vec::new()),

@@ -7,7 +7,6 @@ mod server;
 
 use std::time::Instant;
 
-use futures_util::FutureExt;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
@@ -68,7 +67,7 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
                 .map(|(username, password)| User { username, password }),
             fallback: user.clone(),
         };
-        tasks.spawn(watch(sentinel, rhythm, (at, tell_view.clone())).boxed());
+        tasks.spawn(watch(sentinel, rhythm, (at, tell_view.clone())));
     }
     let mut views: Vec<Option<Result<View, PollError>>> = vec![None; service.hosts.len()];
     let mut candidate: Option<Candidate> = None;
@@ -96,7 +95,7 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
                 user: user.clone(),
             };
             let (mut task, answers) = (JoinSet::new(), (url.clone(), tell_role.clone()));
-            task.spawn(async move { keep_asking(&server, rhythm, &Notify::new(), answers).await }.boxed());
+            task.spawn(async move { keep_asking(&server, rhythm, &Notify::new(), answers).await });
             candidate = Some(Candidate {
                 url: url.clone(),
                 role: None,

@@ -26,7 +26,6 @@ use self::routes::Routes;
 use self::survey::{Backend, Survey};
 use super::Gate;
 use crate::config::Listener;
-use crate::net::task;
 use crate::observe::paced;
 use crate::wire::resp::addresses::{Listing, Node, Route, Withheld, rewrite};
 use crate::wire::resp::write_error;
@@ -98,7 +97,7 @@ pub(super) fn translate(
     Translated::Later(Box::pin(async move {
         let survey = Arc::clone(&translation.directory).survey_after(since, listing);
         // In a task of its own, so that it is finished even if each client gives up before that.
-        let _it_can_only_end = task::spawn(survey).await;
+        let _it_can_only_end = tokio::spawn(survey).await;
         translation.finish(translation.attempt())
     }))
 }
@@ -238,7 +237,7 @@ impl Directory {
     fn renew(self: &Arc<Self>, listing: Listing) {
         if !self.is_renewing.swap(true, Ordering::Relaxed) {
             let directory = Arc::clone(self);
-            task::spawn(async move {
+            tokio::spawn(async move {
                 Arc::clone(&directory).survey_after(Instant::now(), listing).await;
                 directory.is_renewing.store(false, Ordering::Relaxed);
             });

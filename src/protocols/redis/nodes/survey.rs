@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use rustls::ClientConnection;
 use rustls::pki_types::ServerName;
 use tokio::net::lookup_host;
@@ -16,7 +16,6 @@ use crate::base::Buf;
 use crate::config::{Listener, Target, Url};
 use crate::gate::upstream;
 use crate::net::as_libpq::{self, Checked};
-use crate::net::erased::join_all_send;
 use crate::net::{ClientFiles, Session, Stream, dial};
 use crate::protocols::redis::control::Control;
 use crate::protocols::redis::settings::Settings;
@@ -82,7 +81,7 @@ impl Survey {
             let earlier = earlier.findings.get(at).cloned().unwrap_or_default();
             backend.examine(earlier, spares_plain)
         });
-        let findings = join_all_send(findings).await;
+        let findings = join_all(findings).await;
         let is_upstream = |(host, port): &(String, u16)| {
             let mut addresses = findings.iter().flat_map(|found| &found.addresses);
             addresses.any(|address| address.port() == *port && host.parse() == Ok(address.ip()))
@@ -109,7 +108,7 @@ impl Survey {
             };
             Some((address, answer.map(|answer| (answer, Instant::now())).or(known)?))
         });
-        let answers = join_all_send(answers).await.into_iter().flatten().collect();
+        let answers = join_all(answers).await.into_iter().flatten().collect();
         Survey {
             began,
             findings,

@@ -113,9 +113,9 @@ pub(super) async fn find_keys(
 }
 
 /// Waits for an answer on the control connection. Everything else goes on meanwhile.
-async fn ask_control<T: Send>(
+async fn ask_control<T>(
     relay: &mut Relay<'_>,
-    question: impl Future<Output = Result<T, ControlError>> + Send,
+    question: impl Future<Output = Result<T, ControlError>>,
 ) -> Result<T, NotSent> {
     relay.meanwhile(question).await?.map_err(|error| {
         let listener = relay.env.listener();

@@ -11,12 +11,12 @@ use rsa::traits::PublicKeyParts;
 use rsa::{PrivateKey, PublicKey};
 use sha1::Sha1;
 use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::packets::Packets;
 use crate::base::Reason;
 use crate::gate::upstream::Conn;
-use crate::net::task::spawn_blocking;
 use crate::protocols::sql::{ClientLink, End};
 use crate::wire::mysql::{ASKS_FOR_KEY, ERR, MORE_DATA};
 

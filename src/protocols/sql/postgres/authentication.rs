@@ -122,7 +122,7 @@ impl<'a> Authentication<'a> {
         .concat();
         let challenge = self.ask_server(&first).await?;
         // Hashing the password takes milliseconds, which other sessions of this core must not wait for.
-        let hashed = crate::net::task::spawn_blocking(move || scram.update(&challenge).map(|()| scram)).await;
+        let hashed = tokio::task::spawn_blocking(move || scram.update(&challenge).map(|()| scram)).await;
         let mut scram = hashed.map_err(End::unreachable)?.map_err(End::unreachable)?;
         let signature = self.ask_server(scram.message()).await?;
         scram.finish(&signature).map_err(End::unreachable)

@@ -140,15 +140,11 @@ impl From<End> for Unanswered {
 
 /// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`, to the given
 /// database or else to the usual one. It gets the server's URL in the configuration, and where to connect.
-pub(crate) async fn prove<
-    D: SessionQueries,
-    L: SqlConnection,
-    F: Future<Output = Result<L, PollError>> + Send,
->(
+pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output = Result<L, PollError>>>(
     (upstream, route): (&Upstream, Option<&Arc<Route>>),
     cases: &[Arc<Case>],
     cover: &Cover,
-    open: impl Fn(&Url, &Upstream, Option<&str>) -> F + Sync,
+    open: impl Fn(&Url, &Upstream, Option<&str>) -> F,
 ) -> Vec<Finding> {
     let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect();
     let is_at = |at: usize, server: &Url| {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use etcd_client::{Client, KeyValue, Txn, TxnOp, TxnResponse, WatchFilterType, WatchOptions};
+use futures_util::future::join_all;
 use tokio::sync::Mutex;
 use tokio::time::sleep;
 
@@ -30,7 +31,6 @@ use crate::marks::ledger::etcd::jobs::WriterExit;
 use crate::marks::ledger::etcd::pages::{ReadError, SmallPages, latest};
 use crate::marks::ledger::etcd::settings::DEADLINE;
 use crate::marks::ledger::etcd::values::read_mark;
-use crate::net::erased::join_all;
 use crate::observe::paced;
 
 /// Never returns.

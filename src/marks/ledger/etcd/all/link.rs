@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -15,7 +16,6 @@ use crate::decide::rules::Forgetting;
 use crate::marks::ledger::etcd::jobs::Caller;
 use crate::marks::ledger::etcd::tenure::Tenure;
 use crate::marks::ledger::{Audit, Crew, Done, KeeperHandle, Lift, OnReply, Sessions, StoreError};
-use crate::net::reply::{ReplyTo, reply_channel};
 
 /// One gate of the crew, for people.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -77,7 +77,7 @@ impl CrewState {
     /// See [`crate::marks::ledger::etcd::Agent::pending`].
     pub(in crate::marks::ledger::etcd) fn pending(&self, prefix: &str, limit: usize) -> Option<Vec<Pending>> {
         let orders = self.declared.lock().1.as_ref()?.upgrade()?;
-        let (reply, answer) = reply_channel();
+        let (reply, answer) = sync_channel(1);
         orders
             .send(Order::Pending(prefix.to_owned(), limit, reply))
             .ok()?;
@@ -97,7 +97,7 @@ impl CrewState {
             return Ok(());
         };
         drop(declared);
-        let (reply, answer) = reply_channel();
+        let (reply, answer) = sync_channel(1);
         let _refused = orders.send(Order::Declare(new, reply));
         answer
             .recv()
@@ -118,9 +118,9 @@ pub(super) enum Order {
     Record(u64, Session, Caller),
     Lose(u64, Session, Vec<NameId>),
     Erase(u64),
-    Describe(Vec<Reach>, Option<ReplyTo<Result<(), StoreError>>>),
-    Pending(String, usize, ReplyTo<Vec<Pending>>),
-    Declare(Declared, ReplyTo<Result<(), String>>),
+    Describe(Vec<Reach>, Option<SyncSender<Result<(), StoreError>>>),
+    Pending(String, usize, SyncSender<Vec<Pending>>),
+    Declare(Declared, SyncSender<Result<(), String>>),
 }
 
 /// A fence that waits for its standing. If this is dropped, the fence hears that the membership is over.
@@ -223,7 +223,7 @@ impl Sessions for Link {
         if !self.has_joined.load(Ordering::SeqCst) {
             return Ok(());
         }
-        let (reply, answer) = reply_channel();
+        let (reply, answer) = sync_channel(1);
         self.send(Order::Describe(Vec::new(), Some(reply)));
         answer.recv().unwrap_or(Err(StoreError::NotOwner))
     }

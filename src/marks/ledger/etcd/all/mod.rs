@@ -98,7 +98,7 @@ impl Service {
     /// For a membership that is over while the process goes on: spares the others their wait, once it can.
     pub(super) fn report_settled(&self) {
         if let Some(keeper) = self.member.keeper() {
-            crate::net::task::spawn_local(outside::report_settled(Rc::clone(&self.member), keeper));
+            tokio::task::spawn_local(outside::report_settled(Rc::clone(&self.member), keeper));
         }
     }
 

@@ -1,6 +1,7 @@
 //! The changes of marks that wait for a gate, for operators. Any gate can tell them, also one that has no part in them.
 
 use std::rc::Rc;
+use std::sync::mpsc::SyncSender;
 
 use etcd_client::Txn;
 
@@ -9,16 +10,20 @@ use super::link::Pending;
 use super::membership::Membership;
 use super::seats::why_waiting;
 use crate::decide::owner::Revision;
-use crate::net::reply::ReplyTo;
 
 /// Sends the first `limit` changes of resources whose names start with `prefix`. It sends nothing if etcd fails.
-pub(super) async fn tell(member: Rc<Membership>, prefix: String, limit: usize, reply: ReplyTo<Vec<Pending>>) {
+pub(super) async fn tell(
+    member: Rc<Membership>,
+    prefix: String,
+    limit: usize,
+    reply: SyncSender<Vec<Pending>>,
+) {
     let mut names: Vec<String> = {
         let roster = member.roster.borrow();
         let names = roster.wants.values().map(|wanted| &wanted.resource);
         names.filter(|name| name.starts_with(&prefix)).cloned().collect()
     };
-    names.sort();
+    names.sort_unstable();
     names.truncate(limit);
     let mut all = Vec::new();
     for names in names.chunks(AT_ONCE) {
@@ -27,7 +32,7 @@ pub(super) async fn tell(member: Rc<Membership>, prefix: String, limit: usize, r
         };
         all.extend(part);
     }
-    reply.send(all);
+    let _gone = reply.send(all);
 }
 
 async fn read(member: &Membership, names: &[String]) -> Option<Vec<Pending>> {

@@ -1,5 +1,6 @@
 //! What this gate tells the others about itself, and whether etcd has it yet.
 
+use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use etcd_client::{Txn, TxnOp, TxnOpResponse};
@@ -14,13 +15,12 @@ use crate::decide::proof::Reach;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::values::{Keys, json};
 use crate::marks::ledger::{StoreError, ms_up};
-use crate::net::reply::ReplyTo;
 
 pub(super) struct Record {
     gate: GateValue,
     about: AboutValue,
     is_new: bool,
-    waiters: Vec<ReplyTo<Result<(), StoreError>>>,
+    waiters: Vec<SyncSender<Result<(), StoreError>>>,
 }
 
 impl Record {
@@ -114,7 +114,7 @@ impl Record {
         outcome
     }
 
-    pub(super) fn tell_when_stored(&mut self, reply: ReplyTo<Result<(), StoreError>>) {
+    pub(super) fn tell_when_stored(&mut self, reply: SyncSender<Result<(), StoreError>>) {
         self.waiters.push(reply);
         if !self.is_new {
             self.stored(&Ok(()));
@@ -138,7 +138,7 @@ impl Record {
     pub(super) fn stored(&mut self, outcome: &Result<(), StoreError>) {
         self.is_new &= outcome.is_err();
         for reply in self.waiters.drain(..) {
-            reply.send(outcome.clone());
+            let _gone = reply.send(outcome.clone());
         }
     }
 }

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{Txn, TxnOp, TxnOpResponse};
 use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::spawn_local;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::acts::{self, Subject};
@@ -33,7 +34,6 @@ use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::jobs::{Caller, Job, WriterExit, over, read_aside};
 use crate::marks::ledger::etcd::pages::next_audit;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX, json};
-use crate::net::task::spawn_local;
 
 pub(super) struct TransactionWriter {
     member: Rc<Membership>,
@@ -210,7 +210,7 @@ impl TransactionWriter {
                 spawn_local(pending::tell(Rc::clone(&self.member), prefix, limit, reply));
             }
             Order::Declare(declared, reply) => {
-                reply.send(self.record.declare(&self.member, &mut self.turn, declared).await);
+                let _gone = reply.send(self.record.declare(&self.member, &mut self.turn, declared).await);
             }
         }
     }

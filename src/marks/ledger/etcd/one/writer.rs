@@ -134,7 +134,7 @@ impl Writer {
                     return WriterExit::Closed(reply, result);
                 }
                 Some(Job::Settle(wait, reply)) => {
-                    reply.send(marker.settle(wait).await);
+                    let _gone = reply.send(marker.settle(wait).await);
                 }
                 Some(read @ (Job::Scan { .. } | Job::AuditTrail(..))) => {
                     drop(read_aside(&self.cluster, read))

@@ -22,13 +22,10 @@ pub enum WakeOn {
     Nothing,
 }
 
-/// Polls something else that ends a wait.
-type Event<'a> = dyn FnMut(&mut Context<'_>) -> Poll<()> + Send + 'a;
-
 /// What ended a wait.
-enum Woken {
+enum Woken<T> {
     /// The future that the caller has added is ready.
-    Ready,
+    Ready(T),
     /// Bytes can be moved, or something has changed.
     GoOn,
     /// The time is over.
@@ -83,12 +80,12 @@ impl Relay<'_> {
         match woken? {
             Woken::GoOn => Ok(()),
             Woken::Late => Err(End::Order),
-            Woken::Ready if !is_blocked || !gate.phase.is_closed() => Ok(()),
+            Woken::Ready(()) if !is_blocked || !gate.phase.is_closed() => Ok(()),
             // The gate closes. No command is behind a blocked one, and an unfenced one is never in doubt.
-            Woken::Ready if !self.pending.first().is_some_and(|first| first.is_fenced_write()) => {
+            Woken::Ready(()) if !self.pending.first().is_some_and(|first| first.is_fenced_write()) => {
                 Err(End::Order)
             }
-            Woken::Ready => {
+            Woken::Ready(()) => {
                 self.pending.unblock();
                 Ok(())
             }
@@ -127,32 +124,25 @@ impl Relay<'_> {
 
     /// Waits for a future that has a time limit of its own. Everything but the client's commands goes on
     /// meanwhile, because the future may depend on replies to earlier commands of this connection.
-    pub async fn meanwhile<T: Send>(&mut self, ready: impl Future<Output = T> + Send) -> Result<T, End> {
+    pub async fn meanwhile<T>(&mut self, ready: impl Future<Output = T>) -> Result<T, End> {
         // It ends early only if the client has left.
         let done = self.drive(WakeOn::Nothing, ready).await?;
         done.ok_or(End::Gone)
     }
 
     /// The same. With [`WakeOn::Hangup`] it gives `None` if the client leaves.
-    pub async fn drive<T: Send>(
+    pub async fn drive<T>(
         &mut self,
         wake_on: WakeOn,
-        ready: impl Future<Output = T> + Send,
+        ready: impl Future<Output = T>,
     ) -> Result<Option<T>, End> {
-        let (mut ready, mut done) = (pin!(ready), None);
-        let mut poll = |cx: &mut Context<'_>| ready.as_mut().poll(cx).map(|output| done = Some(output));
-        self.drive_until(wake_on, &mut poll).await?;
-        Ok(done)
-    }
-
-    /// The part that is compiled once for all futures.
-    async fn drive_until(&mut self, wake_on: WakeOn, ready: &mut Event<'_>) -> Result<(), End> {
+        let mut ready = pin!(ready);
         loop {
             while self.pump()? {}
-            match self.pause(wake_on, None, ready).await? {
-                Woken::Ready => return Ok(()),
+            match self.pause(wake_on, None, |cx| ready.as_mut().poll(cx)).await? {
+                Woken::Ready(done) => return Ok(Some(done)),
                 Woken::GoOn | Woken::Late if wake_on == WakeOn::Hangup && self.client.is_gone => {
-                    return Ok(());
+                    return Ok(None);
                 }
                 Woken::GoOn | Woken::Late => {}
             }
@@ -161,18 +151,18 @@ impl Relay<'_> {
 
     /// Waits once, and not for the client's commands.
     pub async fn wait_for_server(&mut self) -> Result<(), End> {
-        let mut never = |_: &mut Context<'_>| Poll::Pending;
-        self.pause(WakeOn::Nothing, None, &mut never).await.map(drop)
+        let never = |_: &mut Context<'_>| Poll::<()>::Pending;
+        self.pause(WakeOn::Nothing, None, never).await.map(drop)
     }
 
     /// Waits until something can be moved, until `also` is ready, or until the time `until`. No byte is lost
     /// by that, because nothing is read here.
-    async fn pause(
+    async fn pause<T>(
         &mut self,
         wake_on: WakeOn,
         until: Option<Instant>,
-        also: &mut Event<'_>,
-    ) -> Result<Woken, End> {
+        mut also: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> Result<Woken<T>, End> {
         let reply_deadline = self.reply_deadline();
         let spare_until = self.server.spare.map(|spare| spare.until);
         let deadline = reply_deadline.into_iter().chain(until).chain(spare_until).min();
@@ -184,8 +174,8 @@ impl Relay<'_> {
             let (client, pending, server) = (&self.client, &mut self.pending, &self.server);
             let mut left = pin!(client.stream.left());
             poll_fn(|cx| {
-                if also(cx).is_ready() {
-                    return Poll::Ready(Ok(Woken::Ready));
+                if let Poll::Ready(done) = also(cx) {
+                    return Poll::Ready(Ok(Woken::Ready(done)));
                 }
                 if pending.poll_lapsed(cx).is_ready() {
                     return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
