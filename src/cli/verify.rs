@@ -51,7 +51,7 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
         stores: &arguments.store,
         prefix: &arguments.prefix,
         guards: &arguments.guard,
-        locks: &String::from_iter(options.locks.iter().map(without_login)),
+        locks: &options.locks.iter().map(without_login).collect::<String>(),
     };
     let places = runtime.block_on(find(&trial, &search));
     let places = places.map_err(|error| Failed::wrong(error.to_string()))?;
@@ -69,7 +69,7 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
     let why = stopped.as_ref().map(Stopped::to_string);
     warn(&run);
     if arguments.json {
-        let places = Vec::from_iter(run.findings.iter().map(as_json));
+        let places: Vec<_> = run.findings.iter().map(as_json).collect();
         print(&json!({ "ok": is_success, "places": places, "stopped": why }).to_string())?;
     } else {
         print(&(run.findings.iter().map(as_text).collect::<String>() + &last_line(conclusion)))?;
@@ -96,7 +96,7 @@ fn without_login(lock: &Wanted) -> String {
     let pieces = rest
         .split(['?', '&'])
         .filter(|piece| piece.starts_with('/') || piece.starts_with("lock="));
-    format!("{scheme} {hosts} {} {name}\n", String::from_iter(pieces))
+    format!("{scheme} {hosts} {} {name}\n", pieces.collect::<String>())
 }
 
 async fn with_tokens(run: &mut Verification<'_>, has_yes: bool) -> Result<(), Stopped> {
@@ -181,15 +181,19 @@ fn as_text(findings: &Findings<'_>) -> String {
     }
     let lines =
         rows(findings).map(|[name, result, detail]| format!("  {result:<13}{name:<14}{}\n", plain(detail)));
-    format!("{}\n{}", plain(&findings.place.shown()), String::from_iter(lines))
+    format!(
+        "{}\n{}",
+        plain(&findings.place.shown()),
+        lines.collect::<String>()
+    )
 }
 
 fn as_json(findings: &Findings<'_>) -> Value {
     let Findings { place, left, .. } = findings;
     let checks = rows(findings)
         .map(|[check, result, detail]| json!({ "check": check, "result": result, "detail": detail }));
-    let resources = Vec::from_iter(place.resources().iter().map(|resource| &resource.name));
-    json!({ "place": place.shown(), "resources": resources, "checks": Vec::from_iter(checks), "left": left.as_slice() })
+    let resources: Vec<_> = place.resources().iter().map(|resource| &resource.name).collect();
+    json!({ "place": place.shown(), "resources": resources, "checks": checks.collect::<Vec<_>>(), "left": left.as_slice() })
 }
 
 fn last_line(conclusion: Conclusion) -> String {

@@ -61,7 +61,7 @@ impl Endpoint {
                 && !TlsOptions::is_for_tls(&setting(option))
                 && !setting(option).is_named(AS_LIBPQ)
         };
-        let mut options = Vec::from_iter(query.split('&').filter(is_kept));
+        let mut options: Vec<_> = query.split('&').filter(is_kept).collect();
         let mut scheme = self.scheme.clone();
         match has_tls {
             true if self.is_database() => options.push(self.full_check()),
@@ -120,7 +120,7 @@ pub(super) fn with_options(url: String, options: &[Setting]) -> String {
         "hostaddr" => format!("hostaddr={}", option.value),
         _ => format!("{}={}", option.written_name, encoded(&option.value)),
     };
-    with_query(url, &Vec::from_iter(options.iter().map(written)))
+    with_query(url, &options.iter().map(written).collect::<Vec<_>>())
 }
 
 fn before_host(user: &str) -> String {

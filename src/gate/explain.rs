@@ -49,7 +49,7 @@ impl Lines {
         let place = format!("{} ({} to {})", listener.name, listener.bind, listener.upstream);
         lines.add("listener", &place);
         if let Some(hosts) = &listener.access.hosts {
-            let networks = Vec::from_iter(hosts.cidr.iter().map(ToString::to_string));
+            let networks: Vec<_> = hosts.cidr.iter().map(ToString::to_string).collect();
             lines.add("hosts", &format!("only {} can connect", networks.join(", ")));
         }
         if listener.access.checks_logins() {

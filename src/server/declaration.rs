@@ -181,7 +181,7 @@ pub(super) fn locks_of(config: &Config, shown: &Value) -> Vec<[String; 2]> {
                 config.listeners.first()?.settings.lock_of(resource)?,
             ])
         });
-    BTreeSet::from_iter(entries).into_iter().collect()
+    entries.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 fn other_keys(one: &One, shown: &Value) -> BTreeMap<String, Value> {

@@ -27,7 +27,10 @@ const FORBIDDEN: [(&str, &[&str]); 5] = [
 fn the_gate_needs_no_job_and_the_commands_speak_to_no_store() {
     let sources = sources();
     for (folder, forbidden) in FORBIDDEN {
-        let inside = Vec::from_iter(sources.iter().filter(|source| source.path.starts_with(folder)));
+        let inside: Vec<_> = sources
+            .iter()
+            .filter(|source| source.path.starts_with(folder))
+            .collect();
         assert!(!inside.is_empty(), "{folder} has moved");
         for source in inside {
             for path in mentioned(&module_of(&source.path), &source.code) {

@@ -11,7 +11,7 @@ use crate::setup::draft::Start;
 
 /// A mark belongs to a name, whichever listener has it. So a new resource must have a name that no earlier rule can give.
 pub(super) fn refuse_shared_names(before: &Config, after: &Config) -> Result<(), Failed> {
-    let old = Vec::from_iter(before.fences());
+    let old: Vec<_> = before.fences().collect();
     let is_new = |shape: &str| old.iter().all(|old| old.shape.as_str() != shape);
     for new in after.fences().filter(|new| is_new(new.shape.as_str())) {
         if let Some(old) = old

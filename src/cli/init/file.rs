@@ -120,7 +120,7 @@ pub(super) fn changed(path: &Path, before: &str, changes: &[Change]) -> Result<C
 
 /// The lines between the common start and the common end of two texts. None is indented like a step.
 fn difference(before: &str, after: &str) -> Vec<String> {
-    let [before, after] = [before, after].map(|text| Vec::from_iter(text.lines()));
+    let [before, after] = [before, after].map(|text| text.lines().collect::<Vec<_>>());
     let start = before
         .iter()
         .zip(&after)

@@ -123,7 +123,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         .iter()
         .for_each(|warning| eprintln!("warning: {warning}"));
     let change = changed.as_ref().map(|Changed { shown, .. }| &**shown);
-    print(&Vec::from_iter(draft.next_steps(output, change, &start).lines().map(plain)).join("\n"))
+    let steps = draft.next_steps(output, change, &start);
+    let lines: Vec<_> = steps.lines().map(plain).collect();
+    print(&lines.join("\n"))
 }
 
 impl Arguments {

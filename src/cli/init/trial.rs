@@ -34,7 +34,7 @@ pub(super) async fn run(draft: &Draft, text: &str) -> Result<(), Failed> {
     let outcome = with_gate(draft, text, &folder, &log).await;
     let _stays_in_tmp = std::fs::remove_dir_all(&folder);
     outcome.map_err(|failed| {
-        let lines = Vec::from_iter(failed.message.lines().map(plain));
+        let lines: Vec<_> = failed.message.lines().map(plain).collect();
         Failed::now(lines.join("\n") + "\nNothing was written")
     })
 }

@@ -83,7 +83,11 @@ impl Link {
             None => command(&["AUTH", password]),
         });
         let select = (access.database != 0).then(|| command(&["SELECT", &access.database.to_string()]));
-        let commands = Vec::from_iter(auth.into_iter().chain(select).chain([command(&["INFO"])]));
+        let commands: Vec<_> = auth
+            .into_iter()
+            .chain(select)
+            .chain([command(&["INFO"])])
+            .collect();
         let hint = if access.tls.is_none() { NEEDS_TLS } else { "" };
         let began = Instant::now();
         let replies = self.exchange(&commands, hint).await;

@@ -36,7 +36,7 @@ impl Site<'_> {
             "host" => Some(self.host.to_owned()),
             "if" => {
                 let pieces = value.split('<').map(|url| renamed(url).unwrap_or(url.into()));
-                Some(Vec::from_iter(pieces).join("<"))
+                Some(pieces.collect::<Vec<_>>().join("<"))
             }
             // A rule can take the second place of a move from any field.
             _ => renamed(value),

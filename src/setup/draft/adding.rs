@@ -149,7 +149,7 @@ fn inherit_hosts(jobs: &mut Vec<IpNet>, written: &[String]) -> io::Result<()> {
             .or(text.parse::<std::net::IpAddr>().map(IpNet::from))
             .ok()
     };
-    let known = Vec::from_iter(written.iter().filter_map(network));
+    let known: Vec<_> = written.iter().filter_map(network).collect();
     if let Some(new) = jobs
         .iter()
         .find(|new| !known.iter().any(|known| known.contains(*new)))

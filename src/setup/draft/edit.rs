@@ -80,7 +80,10 @@ impl Change {
     }
 
     fn in_brackets(&self, list: &Node) -> Option<(usize, usize, String)> {
-        let inline = |items: &[Yaml]| Vec::from_iter(items.iter().map(Yaml::without_comments)).join(", ");
+        let inline = |items: &[Yaml]| {
+            let texts: Vec<_> = items.iter().map(Yaml::without_comments).collect();
+            texts.join(", ")
+        };
         Some(match (&self.kind, list.children.last()) {
             (Kind::Append(new), Some(last)) => (last.end, last.end, format!(", {}", inline(new))),
             (Kind::Append(new) | Kind::Prepend(new), _) => {

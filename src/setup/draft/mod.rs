@@ -199,7 +199,7 @@ impl Draft {
         let start = yaml! {
             name: name,
             bind: bind.to_string(),
-            allow: yaml! { cidr: Vec::from_iter(self.wishes.jobs.iter().map(IpNet::to_string)) },
+            allow: yaml! { cidr: self.wishes.jobs.iter().map(IpNet::to_string).collect::<Vec<_>>() },
             tls: self.tls.as_ref().map(|tls| tls.keys.clone()),
         };
         self.listeners.push(start.and(keys));

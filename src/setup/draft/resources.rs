@@ -86,7 +86,7 @@ impl Draft {
                 "Warning: {}: the new rules have the resource {resource}, and other rules have {}. init can't see whether they \
                  can reach the same data. If they can, a late write can land, so give them one lock and one resource.",
                 target.url.address(),
-                Vec::from_iter(others).join(", ")
+                others.into_iter().collect::<Vec<_>>().join(", ")
             ));
         }
     }

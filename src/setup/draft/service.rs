@@ -62,7 +62,7 @@ impl Draft {
             steps.guards.join(" &&\n"),
             options("--via", &steps.vias),
             options("--store", &steps.stores),
-            String::from_iter(guards),
+            guards.collect::<String>(),
         )
     }
 }

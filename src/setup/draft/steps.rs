@@ -82,7 +82,11 @@ impl Draft {
     pub fn next_steps(&self, output: &Path, change: Option<&str>, start: &Start) -> String {
         let steps = &self.steps;
         let file = shell(&output.to_string_lossy());
-        let mut lines = Vec::from_iter(steps.found.iter().map(|found| format!("Found {found}.")));
+        let mut lines: Vec<_> = steps
+            .found
+            .iter()
+            .map(|found| format!("Found {found}."))
+            .collect();
         lines.push(change.map_or(format!("Wrote {file}."), |change| {
             format!("Changed {file}:\n{change}")
         }));
@@ -142,7 +146,10 @@ impl Draft {
                 store,
                 gate,
             }) => (
-                String::from_iter(variables.iter().map(|variable| shell(variable) + " ")),
+                variables
+                    .iter()
+                    .map(|variable| shell(variable) + " ")
+                    .collect::<String>(),
                 options("--via", &[format!("http_proxy={gate}")]),
                 options("--catch", &[format!("{store}={gate}")]),
             ),

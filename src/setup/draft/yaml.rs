@@ -118,14 +118,14 @@ impl Yaml {
             Yaml::Text(text) => serde_json::Value::from(text.replace("${", "$${")).to_string(),
             Yaml::List(entries) => format!(
                 "[{}]",
-                Vec::from_iter(entries.iter().map(Yaml::inline)).join(", ")
+                entries.iter().map(Yaml::inline).collect::<Vec<_>>().join(", ")
             ),
             Yaml::Map(entries) if entries.is_empty() => "{}".into(),
             Yaml::Map(entries) => {
                 let entries = entries
                     .iter()
                     .map(|(key, value)| format!("{key}: {}", value.inline()));
-                format!("{{ {} }}", Vec::from_iter(entries).join(", "))
+                format!("{{ {} }}", entries.collect::<Vec<_>>().join(", "))
             }
             Yaml::Commented(value, comment) => format!("{}   # {comment}", value.inline()),
             Yaml::Absent => "null".into(),

@@ -30,7 +30,7 @@ impl Migration {
         };
         format!(
             "-- {TITLE}\n{}",
-            String::from_iter(self.forward.iter().map(ended))
+            self.forward.iter().map(ended).collect::<String>()
         )
     }
 
@@ -143,7 +143,7 @@ fn python_text(text: &str) -> String {
         '\n' | ' '..='~' => sign.into(),
         _ => format!("\\U{:08x}", u32::from(sign)),
     };
-    format!("{quotes}{}{quotes}", String::from_iter(text.chars().map(escape)))
+    format!("{quotes}{}{quotes}", text.chars().map(escape).collect::<String>())
 }
 
 const TITLE: &str = "Made by fencegate guard. Don't edit the SQL: fencegate verify compares it.";

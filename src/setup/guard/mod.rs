@@ -176,7 +176,7 @@ fn object_name(table: &TableName, identity: &str) -> String {
         .name
         .chars()
         .filter(|sign| sign.is_ascii_alphanumeric() || *sign == '_');
-    let start = String::from_iter(letters.take(25)).to_ascii_lowercase();
+    let start = letters.take(25).collect::<String>().to_ascii_lowercase();
     format!("{PREFIX}{start}_{}", fingerprint(identity))
 }
 

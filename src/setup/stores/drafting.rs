@@ -98,7 +98,11 @@ pub(super) fn firewall(servers: &str, allowed: &[IpAddr]) -> String {
          hosts out of its security group, authorized networks or IP allow list, and put in {}. Behind NAT, that is the gate's public \
          address, which the job must not share. On each host of a store of your own, run this, and keep the table in /etc/nftables.conf:\n    \
          nft '{}'",
-        Vec::from_iter(allowed.iter().map(IpAddr::to_string)).join(", "),
+        allowed
+            .iter()
+            .map(IpAddr::to_string)
+            .collect::<Vec<_>>()
+            .join(", "),
         commands.join("; ")
     )
 }

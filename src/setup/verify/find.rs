@@ -245,8 +245,13 @@ async fn stores_of<'s>(
 
 /// Whether both have gates for the same data.
 fn is_same(known: &Place, other: &Place) -> bool {
-    let names =
-        |report: &Report| Vec::from_iter(report.resources.iter().map(|resource| resource.name.clone()));
+    let names = |report: &Report| {
+        report
+            .resources
+            .iter()
+            .map(|resource| resource.name.clone())
+            .collect::<Vec<_>>()
+    };
     let reports = known.gates[0].report().zip(other.gates[0].report());
     known.url().protocol == other.url().protocol
         && known.path == other.path

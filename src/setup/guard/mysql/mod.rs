@@ -53,7 +53,7 @@ pub(super) fn install(Guard { table, policy }: &Guard, product: Product) -> Vec<
 }
 
 pub(super) fn remove(table: &TableName) -> Vec<String> {
-    let mut statements = Vec::from_iter(HOOKS.iter().map(|hook| hook.removal(table)));
+    let mut statements: Vec<_> = HOOKS.iter().map(|hook| hook.removal(table)).collect();
     statements.push(check_not_renamed(table));
     statements
 }
@@ -134,7 +134,7 @@ fn resource(pattern: &Pattern, row: &str) -> String {
         Part::Text(text) => bytes(text),
         Part::Column(name, spelling) => spelled(&format!("{row}.{}", identifier(name)), *spelling),
     });
-    format!("CONCAT({})", Vec::from_iter(parts).join(", "))
+    format!("CONCAT({})", parts.collect::<Vec<_>>().join(", "))
 }
 
 fn spelled(value: &str, spelling: Spelling) -> String {

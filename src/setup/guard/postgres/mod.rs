@@ -37,7 +37,7 @@ pub(super) fn install(Guard { table, policy }: &Guard) -> String {
         notes = notes,
         prefix = PREFIX,
     );
-    let checks = String::from_iter(policy.pattern.columns().map(check_column));
+    let checks: String = policy.pattern.columns().map(check_column).collect();
     block(table, &checks, &creation)
 }
 
@@ -101,7 +101,7 @@ fn resource(pattern: &Pattern, row: &str) -> String {
         Part::Column(name, Spelling::Hex) => format!("encode({}, 'hex')", field(row, name)),
         Part::Column(name, Spelling::Plain | Spelling::Uuid) => format!("{}::text", field(row, name)),
     });
-    Vec::from_iter(parts).join(" || ")
+    parts.collect::<Vec<_>>().join(" || ")
 }
 
 fn table_literal(table: &TableName) -> String {
@@ -110,19 +110,25 @@ fn table_literal(table: &TableName) -> String {
 
 /// It is ASCII, and has no `$`, which could end the block or begin a placeholder of Flyway.
 fn literal(text: &str) -> String {
-    let escaped = String::from_iter(text.chars().map(|sign| match is_plain(sign) || sign == '"' {
-        true => sign.to_string(),
-        false => format!("\\U{:08X}", u32::from(sign)),
-    }));
+    let escaped: String = text
+        .chars()
+        .map(|sign| match is_plain(sign) || sign == '"' {
+            true => sign.to_string(),
+            false => format!("\\U{:08X}", u32::from(sign)),
+        })
+        .collect();
     format!("{}'{escaped}'", if escaped == text { "" } else { "E" })
 }
 
 /// As [`literal`].
 fn field(row: &str, name: &str) -> String {
-    let escaped = String::from_iter(name.chars().map(|sign| match is_plain(sign) {
-        true => sign.to_string(),
-        false => format!("\\+{:06X}", u32::from(sign)),
-    }));
+    let escaped: String = name
+        .chars()
+        .map(|sign| match is_plain(sign) {
+            true => sign.to_string(),
+            false => format!("\\+{:06X}", u32::from(sign)),
+        })
+        .collect();
     match escaped == name {
         true => format!("{row}.\"{name}\""),
         // PL/pgSQL doesn't know such names. With the parentheses, it leaves them to the main parser.

@@ -27,7 +27,7 @@ impl Database for Mysql {
 
     fn set_for_transaction(&self, values: &[(&str, &str)]) -> String {
         let each = values.iter().map(|(name, value)| format!("@{name} = '{value}'"));
-        format!("SET {}", Vec::from_iter(each).join(", "))
+        format!("SET {}", each.collect::<Vec<_>>().join(", "))
     }
 
     fn name_of_token_list(&self) -> &'static str {
@@ -100,7 +100,7 @@ pub(super) fn filed_pair() -> Option<(PathBuf, PathBuf)> {
     let without_sections = text.lines().map(str::trim).filter(|line| !line.starts_with('['));
     let options =
         without_sections.map(|line| line.trim_start_matches("loose").trim_start_matches(['-', '_']));
-    let file = format!("[client]\n{}", Vec::from_iter(options).join("\n"));
+    let file = format!("[client]\n{}", options.collect::<Vec<_>>().join("\n"));
     let certificate = named_file(in_my_cnf(&file, "ssl-cert")?);
     let key = in_my_cnf(&file, "ssl-key").map_or(certificate.clone(), named_file);
     Some((certificate, key))

@@ -23,11 +23,10 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
     let (name, listener) = match (&neighbours.own, &neighbours.resource) {
         (Some(own), Some(resource)) => {
             let fence = fence(draft, resource);
-            let rules = Vec::from_iter(
-                accounts
-                    .iter()
-                    .flat_map(|one| one.named_rules(draft, &fence, None)),
-            );
+            let rules: Vec<_> = accounts
+                .iter()
+                .flat_map(|one| one.named_rules(draft, &fence, None))
+                .collect();
             (own.name.clone(), draft.extend(own, rules, Position::First))
         }
         (_, resource) => add_listener(draft, &accounts, &facts[0], resource.clone())?,

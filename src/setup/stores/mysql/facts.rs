@@ -21,7 +21,7 @@ impl Facts {
     /// It sends no wrong password, because that could lock the account. A server that checks none names no account.
     pub async fn of(draft: &Draft, account: &Account<'_>, neighbours: &Neighbours) -> io::Result<Facts> {
         let answer = account.ask(QUESTION).await?.concat();
-        let [product, gate, current, server] = Vec::from_iter(answer.splitn(4, '\n'))[..] else {
+        let [product, gate, current, server] = answer.splitn(4, '\n').collect::<Vec<_>>()[..] else {
             if draft.lends_address() {
                 return Err(io::Error::other(
                     "init must log in to see which account the server gives this host; put the job's password into MYSQL_PWD",

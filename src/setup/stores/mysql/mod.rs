@@ -60,7 +60,7 @@ impl Store for Mysql {
 
     /// A failed login could lock the job's account.
     fn accounts_to_try(&self, job: &Login) -> Option<Vec<String>> {
-        let mut users = Vec::from_iter(job.user.iter().cloned().chain(["root".into()]));
+        let mut users: Vec<_> = job.user.iter().cloned().chain(["root".into()]).collect();
         users.retain(|user| job.password.is_none() || job.user.as_ref() != Some(user));
         Some(users)
     }

@@ -41,7 +41,7 @@ impl Database for Postgres {
         let each = values
             .iter()
             .map(|(name, value)| format!("SET LOCAL {name} = '{value}'"));
-        Vec::from_iter(each).join("; ")
+        each.collect::<Vec<_>>().join("; ")
     }
 
     fn name_of_token_list(&self) -> &'static str {

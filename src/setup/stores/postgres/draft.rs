@@ -110,7 +110,7 @@ fn extend(draft: &mut Draft, listener: &Listener, accounts: &[Account<'_>], reso
     };
     let rules = listener.rules().iter().enumerate();
     let closing = rules.filter(|(_, rule)| accounts.iter().any(|account| closes(rule, account)));
-    draft.remove_rules(listener, &Vec::from_iter(closing.map(|(index, _)| index)));
+    draft.remove_rules(listener, &closing.map(|(index, _)| index).collect::<Vec<_>>());
     let fence = fence(draft, resource);
     let rules = accounts
         .iter()
@@ -196,9 +196,9 @@ impl Reach {
         let fence = fence(draft, resource);
         let each = databases.iter().map(|database| Some(&**database));
         match self {
-            Reach::Only(_) => {
-                Vec::from_iter(each.map(|one| account.rule(draft, "job", one).and(fence.clone())))
-            }
+            Reach::Only(_) => each
+                .map(|one| account.rule(draft, "job", one).and(fence.clone()))
+                .collect::<Vec<_>>(),
             Reach::AllBut(_) => {
                 let mut rules = account.named_rules(draft, &fence, Some(resource));
                 rules.extend(each.map(|one| account.rule(draft, "closed", one).with("action", "deny")));

@@ -42,7 +42,11 @@ pub(super) async fn by_account(draft: &Draft, account: &Account<'_>, gate: &str)
     };
     let mut lines = String::new();
     for alike in grouped(methods, |(_, method)| *method) {
-        let names = Vec::from_iter(alike.iter().map(|(name, _)| *name)).join("\",\"");
+        let names = alike
+            .iter()
+            .map(|(name, _)| *name)
+            .collect::<Vec<_>>()
+            .join("\",\"");
         lines += &format!(
             "    {kind} \"{names}\" \"{user}\" {gate}/{bits} {}\n",
             alike[0].1.unwrap_or("METHOD")

@@ -59,13 +59,12 @@ impl Layout {
             Some("sentinel") => return Layout::of_sentinel(url, url.address(), service).await,
             Some("cluster") => {
                 let nodes = redis.ask(&["CLUSTER", "NODES"]).await?;
-                let nodes = Vec::from_iter(
-                    nodes
-                        .as_str()
-                        .unwrap_or_default()
-                        .lines()
-                        .filter_map(NodeLine::read),
-                );
+                let nodes: Vec<_> = nodes
+                    .as_str()
+                    .unwrap_or_default()
+                    .lines()
+                    .filter_map(NodeLine::read)
+                    .collect();
                 id = nodes.iter().map(|node| node.id).min().map(str::to_owned);
                 ("a Redis Cluster", addresses_of(url, &nodes))
             }

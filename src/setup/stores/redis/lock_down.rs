@@ -75,5 +75,5 @@ pub(super) fn by_password(layout: &Layout, url: &Endpoint, user: &str, files: &P
 }
 
 fn words(texts: &[String]) -> String {
-    Vec::from_iter(texts.iter().map(|text| shell(text))).join(" ")
+    texts.iter().map(|text| shell(text)).collect::<Vec<_>>().join(" ")
 }

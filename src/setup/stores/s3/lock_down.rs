@@ -139,7 +139,7 @@ fn denying_policy(buckets: &[Location<'_>]) -> String {
     let actions = WRITES
         .split(' ')
         .chain(is_minio(&buckets[0]).then_some("ForceDeleteBucket"));
-    let actions = Vec::from_iter(actions.map(|action| format!("s3:{action}")));
+    let actions: Vec<_> = actions.map(|action| format!("s3:{action}")).collect();
     let resources = buckets.iter().flat_map(|Location { path, .. }| {
         let bucket = path.split('/').next().unwrap_or_default();
         [format!("arn:aws:s3:::{bucket}"), format!("arn:aws:s3:::{path}/*")]

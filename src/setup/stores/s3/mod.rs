@@ -54,11 +54,12 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
         draft.ways.push(bucket.way(&entrance.name, &via, host.clone()));
         draft.steps.stores.push(url.for_job("", bucket.path_or("BUCKET")));
     }
+    let places: Vec<_> = buckets.iter().map(|bucket| bucket.in_words("bucket")).collect();
     draft.steps.found.push(format!(
         "S3{} at {}, with {}",
         if is_minio(first) { " (MinIO)" } else { "" },
         url.address(),
-        Vec::from_iter(buckets.iter().map(|bucket| bucket.in_words("bucket"))).join(" and ")
+        places.join(" and ")
     ));
     draft.steps.note(format!(
         "{}: the gate refuses writes outside the named buckets and folders.",
@@ -131,7 +132,10 @@ fn by_variable(draft: &mut Draft, url: &Endpoint, listener: &str) -> String {
 /// the host. So either the gate signs, and moves such a bucket into the path, or `upstream.host` refuses it.
 fn domains(draft: &Draft, store: Option<&Endpoint>) -> Vec<String> {
     let of_store = store.map(|url| url.server_name().to_ascii_lowercase());
-    let mut names = Vec::from_iter(of_store.into_iter().chain(draft.host_name().map(str::to_owned)));
+    let mut names: Vec<_> = of_store
+        .into_iter()
+        .chain(draft.host_name().map(str::to_owned))
+        .collect();
     names.retain(|name| name != "localhost" && name.parse::<IpAddr>().is_err());
     names.dedup();
     names

@@ -71,7 +71,7 @@ pub(super) fn by_proxy(
              also get the requests for STS; give STS another name or port, or https",
         ));
     }
-    let direct = Vec::from_iter([NOT_BY_PROXY].into_iter().chain(sts.as_deref()));
+    let direct: Vec<_> = [NOT_BY_PROXY].into_iter().chain(sts.as_deref()).collect();
     let has_port = url.address().eq_ignore_ascii_case(host);
     draft.steps.proxy = Some(Proxy {
         variables: vec![

@@ -190,7 +190,9 @@ impl<'u> Account<'u> {
             .databases
             .iter()
             .filter(|database| Some(&***database) != in_resource);
-        Vec::from_iter(named.map(|database| self.rule(draft, "job", Some(database)).and(fence.clone())))
+        named
+            .map(|database| self.rule(draft, "job", Some(database)).and(fence.clone()))
+            .collect()
     }
 
     /// The start of a rule for this account.
@@ -251,7 +253,12 @@ impl<'u> Account<'u> {
 
     /// Adds a lock-down that closes the whole server to other hosts.
     pub async fn lock_down_network(&self, draft: &mut Draft) -> io::Result<()> {
-        let servers = Vec::from_iter(self.server.for_each_host().iter().map(Endpoint::address));
+        let servers: Vec<_> = self
+            .server
+            .for_each_host()
+            .iter()
+            .map(Endpoint::address)
+            .collect();
         let allowed = with_peers(source_for_store(&self.server).await?, &servers, &[]).await?;
         let steps = firewall(&servers.join(", "), &allowed) + draft.warning_of_one_host();
         draft.steps.lock_down.push(steps);

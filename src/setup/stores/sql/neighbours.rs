@@ -21,7 +21,7 @@ impl Neighbours {
     /// It is an error if another lock has one of these accounts or databases.
     pub async fn of(draft: &mut Draft, accounts: &[Account<'_>]) -> io::Result<Neighbours> {
         let server = &accounts[0].server;
-        let addresses = Vec::from_iter(server.for_each_host().iter().map(|one| one.address()));
+        let addresses: Vec<_> = server.for_each_host().iter().map(|one| one.address()).collect();
         let mut found = Neighbours::default();
         for listener in draft.existing.at(server.protocol, &addresses, None).await {
             for rule in listener.fenced() {

@@ -16,7 +16,7 @@ pub(super) fn presentation(
     token: &Token,
 ) -> io::Result<String> {
     let own = &*place.own_resource;
-    let mut values = Vec::from_iter(wanted.resource_names.iter().map(|name| (&**name, own)));
+    let mut values: Vec<_> = wanted.resource_names.iter().map(|name| (&**name, own)).collect();
     let number = match token.list() {
         // Only the gate knows which of several locks guards a resource of the user.
         Some(list) if place.resources().iter().any(|resource| resource.name != own) => {
