@@ -1,22 +1,43 @@
 //! Compares the tokens of a request, and lets it wait while older writes settle.
 
-use std::time::Duration;
-
 use std::sync::Arc;
 
 use super::{Client, Plan, Workspace};
 use crate::decide::rules::verdict::Verdict;
 use crate::gate::admission::open::enter_open;
 use crate::gate::admission::{self, Entrance};
-use crate::gate::upstream::Conn;
+use crate::gate::report::fencing;
 use crate::marks::keeper::{Flight, Keeper};
 use crate::observe::events::Actor;
 use crate::protocols::http::answer::Answer;
 use crate::protocols::http::side::ClientSide;
 
 impl<'a, S: ClientSide> Client<'a, S> {
-    /// Compares the tokens. `None` if the request needs [`Self::admit`].
-    pub(super) fn admit_open<'k>(&mut self, keeper: &'k Arc<Keeper>, plan: &Plan<'a>) -> Option<Flight<'k>> {
+    /// Compares the tokens, and waits if older writes are in flight.
+    pub(super) async fn admit<'k>(
+        &mut self,
+        keeper: &'k Arc<Keeper>,
+        plan: &mut Plan<'a>,
+    ) -> Result<Flight<'k>, Answer> {
+        if plan.facts.fencing.is_some() && plan.facts.write {
+            plan.facts.fencing = Some(fencing(&self.space.scratch.claims));
+        }
+        let flight = match self.admit_open(keeper, plan) {
+            Some(flight) => flight,
+            None => Box::pin(self.admit_waiting(keeper, plan)).await?,
+        };
+        let flight = flight.settles_after(self.gate.listener.upstream.settle_after);
+        if let Some(write) = plan.uncompared.take_if(|_| !plan.facts.claims) {
+            self.gate
+                .decisions(None)
+                .warnings
+                .passed(write, self.peer.address);
+        }
+        Ok(flight)
+    }
+
+    /// The usual case, which needs no wait. `None` if the request needs [`Self::admit_waiting`].
+    fn admit_open<'k>(&mut self, keeper: &'k Arc<Keeper>, plan: &Plan<'a>) -> Option<Flight<'k>> {
         let claims = &self.space.scratch.claims;
         if claims.is_observed() && claims.verdict() == Verdict::Compare {
             self.observe_apart(keeper);
@@ -25,8 +46,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
         enter_open(keeper, &self.space.scratch.claims, plan.facts.write, decisions)
     }
 
-    /// Compares the tokens, and waits if older writes are in flight.
-    pub(super) async fn admit<'k>(
+    async fn admit_waiting<'k>(
         &mut self,
         keeper: &'k Arc<Keeper>,
         plan: &mut Plan<'a>,
@@ -67,23 +87,4 @@ impl<'a, S: ClientSide> Client<'a, S> {
         }
         self.space.scratch.claims.forget_observers();
     }
-
-    /// Opens a new connection to the backend, unless the flight is cut meanwhile.
-    pub(super) async fn connect(&self, flight: &Flight<'_>, plan: &Plan<'a>) -> Result<Conn, Answer> {
-        let raised = plan.rule.filter(|_| plan.raised).map(|rule| rule.drain_timeout);
-        let keeper = self.gate.current_keeper.get();
-        let connected =
-            admission::connect(&self.core.pool, flight, raised, &self.space.scratch, &keeper).await;
-        let conn = connected?;
-        let listener = &self.gate.listener;
-        if listener.behaviour.awaits_long_requests {
-            // A host that dies after it has got a request owes no acknowledgement, so only probes find that out.
-            conn.stream()
-                .keep_alive_within(listener.upstream.settle_after.min(DEAD_HOST_MAX));
-        }
-        Ok(conn)
-    }
 }
-
-/// The longest wait for the answer of a host that has died.
-const DEAD_HOST_MAX: Duration = Duration::from_secs(60);

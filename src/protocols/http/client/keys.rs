@@ -3,15 +3,16 @@
 
 use std::future::poll_fn;
 use std::io;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Instant;
 
-use super::refusal::RefusedRequest;
+use super::refusal::{RefusedRequest, by_rules};
 use super::{Client, Plan, warn};
 use crate::base::{Buf, Reason};
 use crate::protocols::http::answer::Answer;
-use crate::protocols::http::side::{ClientSide, Pulled};
+use crate::protocols::http::side::{ClientSide, Next, Pulled};
 use crate::wire::delete_objects::{self, BODY_BYTES_MAX};
 use crate::wire::http1::{BodyReader, Framing, HeaderStorage, Piece, Version, parse_request};
 
@@ -62,8 +63,17 @@ impl Drop for Deletion {
 }
 
 impl<'a, S: ClientSide> Client<'a, S> {
-    /// Reads the body into the outbox, and judges the request by its keys. `Err(None)` if the client has left.
-    pub(super) async fn judge_keys(&mut self, plan: &mut Plan<'a>) -> Result<(), Option<RefusedRequest<'a>>> {
+    /// Reads the body into the outbox, and ends the request unless the rules let all its keys through.
+    pub(super) async fn read_keys(&mut self, plan: &mut Plan<'a>) -> ControlFlow<Next> {
+        match self.judge_keys(plan).await {
+            Ok(()) => Continue(()),
+            Err(Some(refused)) => Break(self.refuse(refused).await),
+            Err(None) => Break(Next::Reset),
+        }
+    }
+
+    /// `Err(None)` if the client has left.
+    async fn judge_keys(&mut self, plan: &mut Plan<'a>) -> Result<(), Option<RefusedRequest<'a>>> {
         let facts = plan.facts;
         let Some(deletion) = &mut plan.deletion else {
             return Ok(());
@@ -86,7 +96,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
         let (request, scratch) = (self.peer.request(&head), &mut self.space.scratch);
         let judged = self.gate.settings.extract(&request, Some(&keys), scratch);
         plan.rule = judged.rule;
-        let Some(mut refusal) = Self::refusal(self.gate, scratch, plan.rule) else {
+        let Some(mut refusal) = by_rules(self.gate, scratch, plan.rule) else {
             plan.uncompared = warn::uncompared(self.gate, &request, Some(&keys), scratch);
             return Ok(());
         };

@@ -5,15 +5,16 @@ use std::io;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use super::super::Errors;
 use super::super::answer::{Answer, Form, Reply, request_id};
 use super::super::login;
 use super::super::request::Facts;
 use super::super::side::{ClientSide, Next};
+use super::super::{Errors, Gate};
 use super::claim::encoded;
 use super::{Client, Plan};
 use crate::base::Reason;
-use crate::decide::rules::Rule;
+use crate::decide::rules::verdict::Verdict;
+use crate::decide::rules::{Rule, Scratch};
 use crate::gate::LoginFailure;
 use crate::gate::admission::{self, Refusal, asks_of};
 use crate::observe::{CutReason, Decision, events};
@@ -41,6 +42,30 @@ impl RefusedRequest<'_> {
             rule: None,
         }
     }
+}
+
+impl<'a> Unplanned<'a> {
+    pub(super) fn refused(answer: Answer, facts: Facts, rule: Option<&'a Rule>) -> Self {
+        Unplanned::Refused(RefusedRequest {
+            answer,
+            facts: Some(facts),
+            rule,
+        })
+    }
+}
+
+/// Why the rules refuse the request whose claims are in the scratch, if they do.
+#[inline]
+pub(super) fn by_rules(gate: &Gate, scratch: &Scratch, rule: Option<&Rule>) -> Option<Refusal> {
+    let Verdict::Refuse(objection) = scratch.claims.verdict() else {
+        return None;
+    };
+    let keeper = gate.current_keeper.get();
+    // A standby instance doesn't say what is wrong with a token: only the active one knows the marks.
+    Some(match rule {
+        Some(_) if !keeper.is_owner() => Refusal::not_owner(&keeper),
+        _ => Refusal::objected(objection, &scratch.claims),
+    })
 }
 
 /// How long a client may take to accept an answer of the gate's own.

@@ -57,6 +57,15 @@ pub enum Failure<'k> {
     Unanswered(Flight<'k>),
 }
 
+/// What the log may have to say about an exchange that has ended.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Remarks {
+    /// Why the gate has cut the client without an answer of its own.
+    pub(super) cut_reason: Option<CutReason>,
+    /// How long the backend had a fenced write.
+    pub(super) write_took: Duration,
+}
+
 /// What an exchange needs to know about its request.
 #[derive(Clone, Copy, Debug)]
 pub struct RequestInfo<'a> {
@@ -128,11 +137,11 @@ pub(crate) struct Exchange<'a, 'k, S> {
     backend_reader: SlowReader,
     client_reader: SlowReader,
     /// Why the gate has cut the client without an answer of its own.
-    pub(super) cut_reason: Option<CutReason>,
+    cut_reason: Option<CutReason>,
     /// When the answer first had to wait for the client. The time after that says nothing about the backend.
     held_up_at: Option<Instant>,
     /// How long the backend had a fenced write, until its answer or `response_timeout`. Otherwise zero.
-    pub(super) write_took: Duration,
+    write_took: Duration,
 }
 
 /// The wait of a newer holder for the end of this answer. The client's speed is measured in windows
@@ -267,6 +276,14 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         }
         let (conn, flight) = (self.conn.take()?, self.flight.take()?);
         Some(Box::new(CutWrite { conn, flight }))
+    }
+
+    /// After [`Exchange::run`]: what the log may have to say.
+    pub(super) fn remarks(&self) -> Remarks {
+        Remarks {
+            cut_reason: self.cut_reason,
+            write_took: self.write_took,
+        }
     }
 
     /// Whether the flight has committed early and can still be cut. A cut then leaves a [`CutWrite`].

@@ -1,0 +1,154 @@
+//! Gives an admitted request a connection to the backend, and runs its exchange. If an idle connection turns out to be
+//! closed, the request gets a new one.
+
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::time::Duration;
+
+use super::{Client, Plan};
+use crate::gate::admission;
+use crate::gate::upstream::{Conn, Use};
+use crate::marks::keeper::{Flight, Keeper, Work};
+use crate::protocols::http::answer::Answer;
+use crate::protocols::http::exchange::{Answered, CutWrite, Exchange, Failure, Remarks, RequestInfo};
+use crate::protocols::http::side::{ClientSide, Next};
+
+impl<'a, S: ClientSide> Client<'a, S> {
+    /// Sends the request to the backend, and the answer to the client.
+    #[expect(
+        clippy::manual_async_fn,
+        reason = "an `async fn` keeps room for each argument twice"
+    )]
+    pub(super) fn forward(
+        &mut self,
+        keeper: &Keeper,
+        plan: &mut Plan<'a>,
+        mut flight: Flight<'_>,
+    ) -> impl Future<Output = Next> {
+        async move {
+            let _busy = (!flight.is_fenced_write()).then(|| keeper.work.busy(Work::Request));
+            let mut idle = self.idle_connection(plan, &flight);
+            loop {
+                let conn = match idle.take() {
+                    Some(conn) => conn,
+                    None => match Box::pin(self.connect(&flight, plan)).await {
+                        Ok(conn) => conn,
+                        Err(answer) => return Box::pin(self.refuse_plan(plan, answer)).await,
+                    },
+                };
+                if let Err(answer) = self.authorize() {
+                    drop((flight, conn));
+                    return Box::pin(self.refuse_plan(plan, answer)).await;
+                }
+                // `run` only borrows the exchange, or the task would need room for two.
+                let mut exchange = self.begin_exchange(plan, flight, conn);
+                let outcome = exchange.run().await;
+                let cut_write = exchange.cut_write();
+                let remarks = exchange.remarks();
+                drop(exchange);
+                self.log_remarks(remarks);
+                flight = match outcome {
+                    Ok(answered) => return self.finish(answered),
+                    Err(failure) => match self.recover(plan, failure, cut_write).await {
+                        Continue(flight) => flight,
+                        Break(next) => return next,
+                    },
+                };
+            }
+        }
+    }
+
+    /// The connection that only this client may use, or else one from the pool.
+    fn idle_connection(&mut self, plan: &Plan<'a>, flight: &Flight<'_>) -> Option<Conn> {
+        match self.space.own.take() {
+            Some(mut own) => own.again().then_some(own),
+            None if plan.facts.connection_auth => None,
+            None => self.core.pool.take(Use::of(flight)),
+        }
+    }
+
+    /// Opens a new connection to the backend, unless the flight is cut meanwhile.
+    pub(super) async fn connect(&self, flight: &Flight<'_>, plan: &Plan<'a>) -> Result<Conn, Answer> {
+        let raised = plan.rule.filter(|_| plan.raised).map(|rule| rule.drain_timeout);
+        let keeper = self.gate.current_keeper.get();
+        let connected =
+            admission::connect(&self.core.pool, flight, raised, &self.space.scratch, &keeper).await;
+        let conn = connected?;
+        let listener = &self.gate.listener;
+        if listener.behaviour.awaits_long_requests {
+            // A host that dies after it has got a request owes no acknowledgement, so only probes find that out.
+            conn.stream()
+                .keep_alive_within(listener.upstream.settle_after.min(DEAD_HOST_MAX));
+        }
+        Ok(conn)
+    }
+
+    /// Puts the gate's credentials, if it has any, on the head in the outbox.
+    fn authorize(&mut self) -> Result<(), Answer> {
+        match self.gate.settings.credentials() {
+            Some(credentials) => credentials.current().authorize(&mut self.space.outbox),
+            None => Ok(()),
+        }
+    }
+
+    fn begin_exchange<'e, 'k>(
+        &'e mut self,
+        plan: &'e mut Plan<'a>,
+        flight: Flight<'k>,
+        conn: Conn,
+    ) -> Exchange<'e, 'k, S> {
+        let checks_redirects = self.gate.settings.checks_redirects(plan.facts.write, plan.rule);
+        let about = RequestInfo {
+            facts: plan.facts,
+            names: &self.space.scratch,
+            rule: plan.rule,
+            origin: checks_redirects.then_some(&self.space.origin),
+        };
+        let alarm = &mut self.space.alarm;
+        let outbox = &mut self.space.outbox;
+        let chunks = plan.chunks.as_deref_mut();
+        Exchange::new(
+            self.gate, self.core, self.side, alarm, outbox, chunks, about, flight, conn,
+        )
+    }
+
+    fn log_remarks(&self, remarks: Remarks) {
+        self.gate.check_duration(1, remarks.write_took, self.peer.address);
+        if let Some(reason) = remarks.cut_reason {
+            self.log_cut(reason);
+        }
+    }
+
+    fn finish(&mut self, answered: Answered) -> Next {
+        self.space.own = answered.own;
+        self.side.forget_head();
+        answered.next
+    }
+
+    /// Returns the flight if the request can be sent again. Otherwise it ends the request.
+    async fn recover<'k>(
+        &mut self,
+        plan: &mut Plan<'a>,
+        failure: Failure<'k>,
+        cut_write: Option<Box<CutWrite<'k>>>,
+    ) -> ControlFlow<Next, Flight<'k>> {
+        if let Some(write) = cut_write {
+            return Break(Box::pin(self.end_cut_write(plan, *write, failure)).await);
+        }
+        match failure {
+            Failure::Reset => Break(Next::Reset),
+            Failure::Refused(answer) => Break(Box::pin(self.refuse_plan(plan, answer)).await),
+            Failure::Unsent(flight) => Continue(flight),
+            // The first try has emptied the outbox.
+            Failure::Unanswered(flight) => {
+                *plan = match self.read_head() {
+                    Ok(plan) => plan,
+                    Err(why) => return Break(Box::pin(self.refuse_head(why)).await),
+                };
+                Continue(flight)
+            }
+        }
+    }
+}
+
+/// The longest wait for the answer of a host that has died.
+const DEAD_HOST_MAX: Duration = Duration::from_secs(60);
