@@ -13,6 +13,9 @@ use rustix::time::{ClockId, clock_gettime};
 pub struct Moment(pub u64);
 
 impl Moment {
+    /// No clock reaches it.
+    pub(crate) const NEVER: Moment = Moment(u64::MAX);
+
     /// This moment plus `wait`, or the last moment that there is.
     #[must_use]
     pub fn plus(self, wait: Duration) -> Moment {
@@ -56,6 +59,11 @@ impl Clock {
     pub fn instant(&self, moment: Moment) -> Instant {
         self.start + Duration::from_nanos(moment.0)
     }
+
+    /// The exact reverse of [`Clock::instant`].
+    pub(crate) fn moment(&self, instant: Instant) -> Moment {
+        Moment::default().plus(instant.saturating_duration_since(self.start))
+    }
 }
 
 /// The present moment on the clock that also runs while the machine is suspended, for leases: the server ends
@@ -73,4 +81,23 @@ pub fn wall_ms() -> u64 {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moment_is_the_same_after_its_conversion_to_an_instant_and_back() {
+        let clock = Clock::new();
+        for moment in [
+            Moment(0),
+            Moment(1),
+            Moment(999_999_999),
+            clock.now(),
+            Moment::NEVER,
+        ] {
+            assert_eq!(clock.moment(clock.instant(moment)), moment);
+        }
+    }
 }

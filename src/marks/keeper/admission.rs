@@ -366,7 +366,7 @@ impl<'k> Admission<'k, '_> {
         }
         let holds = locked
             .iter()
-            .map(|(_, fence, index, ..)| self.keeper.doubts.hold_of_change(fence, self.asks[*index].name));
+            .map(|(_, fence, index, ..)| self.keeper.hold_of_change(fence, self.asks[*index].name));
         let holds: SmallVec<[Moment; 2]> = holds.collect();
         let indexes: SmallVec<[usize; 2]> = locked.iter().map(|(_, _, index, ..)| *index).collect();
         let mut parties: SmallVec<[Party<'_>; 1]> = locked

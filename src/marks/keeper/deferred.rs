@@ -12,6 +12,7 @@ use crate::base::clock::wall_ms;
 use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::crew::{Level, Own, Standing};
 use crate::decide::fence::{Core, Effects, Key, Persist, Step};
+use crate::decide::proof::Wait;
 use crate::marks::ledger::{Change, CrewReply, Mark, Presence, StoreError};
 use crate::observe::events::{self, Actor};
 
@@ -125,12 +126,31 @@ impl Keeper {
     ) {
         let mut slot = fence.active();
         let Some(active) = slot.as_deref_mut() else { return };
-        let hold = self.doubts.hold_of(fence, active);
+        let hold = self.hold_of(fence, active);
         let effects = step(&mut active.core, self.clock.now(), hold);
         let deferred = active.defer(effects);
         active::rest(&mut slot);
         drop(slot);
         self.carry_out(fence, deferred);
+    }
+
+    /// The moment before which the change that is under way at this fence must not go to the ledger.
+    pub(super) fn hold_of(&self, fence: &Fence<'_>, active: &ActiveFence) -> Moment {
+        match active.core.step() {
+            Step::Open => Moment::default(),
+            Step::Draining | Step::Committing(_) | Step::Unstored { .. } => {
+                self.hold_of_change(fence, &active.named())
+            }
+        }
+    }
+
+    /// The same for a change that may begin now.
+    pub(super) fn hold_of_change(&self, fence: &Fence<'_>, name: &str) -> Moment {
+        match self.doubts.wait_of_change(fence.key(), name) {
+            Wait::Over | Wait::Unchecked => Moment::default(),
+            Wait::Until(until) => self.clock.moment(until),
+            Wait::Proof => Moment::NEVER,
+        }
     }
 
     /// The ledger's answer to a persist.
@@ -143,7 +163,7 @@ impl Keeper {
             .expect("a fence that commits keeps its active state");
         let was_unstored = std::mem::replace(&mut active.unstored, answer.is_err());
         let before = active.core.mark();
-        let (name, format, hold) = (active.named(), active.format, self.doubts.hold_of(fence, active));
+        let (name, format, hold) = (active.named(), active.format, self.hold_of(fence, active));
         let was_away = fence.door.is_away();
         let effects = match answer {
             Ok(standing) => {
@@ -207,7 +227,7 @@ impl Keeper {
             waker.wake();
         }
         // Only a finding ends a wait without a time.
-        if let Some(at) = deferred.timer.filter(|at| at.0 < u64::MAX) {
+        if let Some(at) = deferred.timer.filter(|at| *at != Moment::NEVER) {
             self.timer.at(at, fence.key());
         }
         if let Some((name, token, format)) = deferred.announce

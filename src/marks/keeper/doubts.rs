@@ -1,7 +1,12 @@
 //! The writes that may still take effect although nobody waits for their answers: those in doubt, and those of a
 //! run that has crashed. Time settles them, or proof does. A session that is seen alive outlasts the time.
+//!
+//! One mutex guards the lists. A caller may hold the lock of a fence. While the mutex is held, this module asks the
+//! cases and [`InUse`], and tells the ledger. None of them calls back or waits for I/O.
 
 mod interrupted;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,11 +17,8 @@ use arc_swap::ArcSwapOption;
 use parking_lot::Mutex;
 
 use self::interrupted::Interrupted;
-use super::Fence;
-use super::active::ActiveFence;
 use super::in_use::InUse;
-use crate::base::{Clock, Moment};
-use crate::decide::fence::{Key, Step};
+use crate::decide::fence::Key;
 use crate::decide::proof::{Case, CaseRegistry, Finding, UncleanRun, Wait};
 use crate::marks::ledger::{Ledger, Presence};
 
@@ -24,18 +26,23 @@ use crate::marks::ledger::{Ledger, Presence};
 pub(crate) struct Doubts {
     ledger: Arc<dyn Ledger>,
     in_use: Arc<InUse>,
-    clock: Clock,
-    pub(super) cases: CaseRegistry,
-    /// The ends of the doubts. Past ones are removed when the list is read.
-    ends: Mutex<Vec<Moment>>,
-    unclean_run: ArcSwapOption<UncleanRun>,
-    lost: Mutex<Vec<LostSession>>,
-    /// Whether `lost` may have an entry with doubts.
+    lists: Mutex<Lists>,
+    /// Whether a lost session may have doubts. It changes only under the mutex. Without such a session and without an
+    /// unclean run, a raise needs no lock here.
     has_lost: AtomicBool,
-    /// The fences that a finding may let go on.
-    held: Mutex<HashSet<Key>>,
+    unclean_run: ArcSwapOption<UncleanRun>,
+    pub(super) cases: CaseRegistry,
     pub(super) interrupted: Interrupted,
     pub(super) next_session: AtomicU64,
+}
+
+#[derive(Default)]
+struct Lists {
+    /// The end of each doubt. Past ones are removed from time to time.
+    ends: Vec<Instant>,
+    lost: Vec<LostSession>,
+    /// The fences that a finding may let go on.
+    held: HashSet<Key>,
 }
 
 /// A session of this run that has not ended in good order.
@@ -44,19 +51,13 @@ pub(super) struct LostSession {
     pub(super) number: u64,
     pub(super) case: Arc<Case>,
     /// The fences of its doubts, each with the doubt's end.
-    pub(super) doubts: Vec<(Key, Moment)>,
+    pub(super) doubts: Vec<(Key, Instant)>,
     /// The end of each doubt.
-    pub(super) ends: Vec<Moment>,
+    pub(super) ends: Vec<Instant>,
     /// Whether other gates were asked to look for it.
     pub(super) is_shared: bool,
     /// What the ledger was last told.
     pub(super) has_settled: bool,
-}
-
-impl LostSession {
-    fn has_doubt_at(&self, key: Key) -> bool {
-        self.doubts.iter().any(|doubt| doubt.0 == key)
-    }
 }
 
 /// What a change of a mark can wait for, besides answers and this gate's store.
@@ -69,14 +70,9 @@ pub(crate) enum Awaited {
 
 impl Doubts {
     /// For a keeper whose raises may have to wait for `hold` from `begun` on.
-    pub(super) fn new(
-        ledger: Arc<dyn Ledger>,
-        in_use: Arc<InUse>,
-        clock: Clock,
-        begun: Instant,
-        hold: Duration,
-    ) -> Doubts {
-        let (sessions, cases) = (ledger.footprint().sessions, CaseRegistry::default());
+    pub(super) fn new(ledger: Arc<dyn Ledger>, in_use: Arc<InUse>, begun: Instant, hold: Duration) -> Doubts {
+        let sessions = ledger.footprint().sessions;
+        let cases = CaseRegistry::default();
         let left = sessions.and_then(|sessions| sessions.left()).unwrap_or_default();
         let unclean_run = (!hold.is_zero() || !left.sessions.is_empty())
             .then(|| UncleanRun::new(left, begun, hold, hold.max(OUT_OF_SIGHT_MIN), &cases));
@@ -86,112 +82,77 @@ impl Doubts {
         Doubts {
             ledger,
             in_use,
-            clock,
-            cases,
-            ends: Mutex::default(),
-            unclean_run: ArcSwapOption::new(unclean_run.map(Arc::new)),
-            lost: Mutex::default(),
+            lists: Mutex::default(),
             has_lost: AtomicBool::new(false),
-            held: Mutex::default(),
+            unclean_run: ArcSwapOption::new(unclean_run.map(Arc::new)),
+            cases,
             interrupted: Interrupted::default(),
             next_session: AtomicU64::new(0),
         }
     }
 
-    pub(super) fn count(&self) -> usize {
-        let now = self.clock.now();
-        let lost = self.lost.lock();
-        let outlasting = lost.iter().filter(|lost| self.outlasts(lost));
-        let late = outlasting
-            .flat_map(|lost| &lost.ends)
-            .filter(|end| **end <= now)
-            .count();
-        drop(lost);
-        let mut ends = self.ends.lock();
-        ends.retain(|until| *until > now);
-        ends.len() + late
-    }
-
-    pub(super) fn hold_left(&self) -> Duration {
-        let (unclean_run, now) = (self.unclean_run.load(), Instant::now());
-        let Some(unclean_run) = &*unclean_run else {
-            return Duration::ZERO;
-        };
-        match unclean_run.wait(None, &self.cases, now) {
-            Wait::Over | Wait::Unchecked => Duration::ZERO,
-            Wait::Until(until) => until - now,
-            Wait::Proof => unclean_run
-                .until()
-                .saturating_duration_since(now)
-                .max(Duration::from_secs(1)),
-        }
-    }
-
-    /// How long it takes until all doubts and the wait after a crash are over, if no proof comes.
-    pub(crate) fn settles_in(&self) -> Duration {
-        let last_doubt = self.ends.lock().iter().copied().max().unwrap_or_default();
-        last_doubt.since(self.clock.now()).max(self.hold_left())
-    }
-
-    pub(super) fn awaited(&self, key: Key, resource: &str) -> Option<(Awaited, String)> {
+    /// Counts a write that is in doubt until then.
+    pub(super) fn add(&self, until: Instant) {
         let now = Instant::now();
-        let of_lost = || {
-            let lost = self.lost.lock();
-            let mut of_key = lost.iter().filter(|lost| lost.has_doubt_at(key));
-            let lost = of_key.find(|lost| lost.case.wait(&self.cases, now) > Wait::Unchecked)?;
-            Some(format!("an answer was lost, and {}", lost.case.why()))
-        };
-        let of_unclean_run = || {
-            let unclean_run = self.unclean_run.load_full()?;
-            let why = unclean_run.why(Some(resource), &self.cases, now);
-            let why = why.unwrap_or_else(|| "its writes may still take effect".to_owned());
-            let waits = unclean_run.wait(Some(resource), &self.cases, now) > Wait::Unchecked;
-            waits.then(|| format!("the run before has not stopped cleanly, and {why}"))
-        };
-        let session = of_lost()
-            .or_else(|| self.interrupted.why(key, now))
-            .map(|why| (Awaited::Session, why));
-        session
-            .or_else(|| Some((Awaited::EarlierRun, of_unclean_run()?)))
-            .or_else(|| Some((Awaited::Gates, self.waits_for_gates(resource)?)))
-    }
-
-    /// Which other gates a change of this resource waits for.
-    pub(super) fn waits_for_gates(&self, resource: &str) -> Option<String> {
-        match self.ledger.footprint().presence {
-            Presence::Shared(crew) => crew.waits_for(resource),
-            Presence::Alone(_) | Presence::Unrecorded => None,
+        let ends = &mut self.lists.lock().ends;
+        // Only when the list is full, and not each time: a lost connection may add thousands of doubts, one
+        // by one.
+        if ends.len() == ends.capacity() {
+            ends.retain(|end| *end > now);
         }
+        ends.push(until);
     }
 
+    pub(super) fn add_lost(&self, mut session: LostSession) {
+        self.share_if_unproven(&mut session);
+        let mut lists = self.lists.lock();
+        self.has_lost
+            .fetch_or(!session.doubts.is_empty(), Ordering::SeqCst);
+        lists.lost.push(session);
+        drop(lists);
+        self.cases.opened.notify_waiters();
+    }
+
+    /// How long a change of this resource has to wait for lost sessions and for the run before. If it waits, the next
+    /// [`Doubts::close_cases`] returns its key.
+    pub(super) fn wait_of_change(&self, key: Key, resource: &str) -> Wait {
+        let unclean_run = self.unclean_run.load();
+        if unclean_run.is_none() && !self.has_lost.load(Ordering::SeqCst) {
+            return Wait::Over;
+        }
+        let mut lists = self.lists.lock();
+        // Before the findings are read, so that no later one is missed.
+        lists.held.insert(key);
+        let now = Instant::now();
+        let for_run = unclean_run
+            .as_ref()
+            .map_or(Wait::Over, |run| run.wait(Some(resource), &self.cases, now));
+        let for_sessions = lists.lost_at(key).map(|lost| lost.case.wait(&self.cases, now));
+        for_sessions.fold(for_run, Wait::max)
+    }
+
+    /// Whether a lost session keeps the resource from settling, whatever the time is.
+    pub(super) fn is_held(&self, key: Key) -> bool {
+        self.has_lost.load(Ordering::SeqCst) && self.lists.lock().lost_at(key).any(|lost| self.outlasts(lost))
+    }
+
+    /// Whether raises still wait for the session, even where the time of its doubts is over.
+    fn outlasts(&self, lost: &LostSession) -> bool {
+        lost.case.wait(&self.cases, Instant::now()) > Wait::Unchecked
+    }
+}
+
+// ---- findings
+
+impl Doubts {
     /// Drops what nothing waits for any more, and returns the fences that were held. `prove` gets the fence and the end
     /// of each doubt that has proof. It runs without a lock.
-    pub(super) fn close_cases(&self, prove: impl Fn(Key, Moment)) -> HashSet<Key> {
-        let (sessions, now) = (self.ledger.footprint().sessions, Instant::now());
-        let mut lost = self.lost.lock();
-        let is_over = |lost: &mut LostSession| match lost.case.wait(&self.cases, now) {
-            Wait::Over => true,
-            Wait::Unchecked => lost.doubts.is_empty(),
-            Wait::Until(_) | Wait::Proof => false,
-        };
-        let closed: Vec<LostSession> = lost.extract_if(.., is_over).collect();
-        for lost in lost.iter_mut() {
-            self.share(lost);
-            let has_settled = lost.case.has_settled(now);
-            if std::mem::replace(&mut lost.has_settled, has_settled) != has_settled {
-                sessions.inspect(|sessions| sessions.settle(lost.number, has_settled));
-            }
-        }
-        // Under the lock too, so that the ledger hears the latest finding last.
-        if let Some((sessions, run)) = sessions.zip(self.unclean_run.load_full()) {
-            sessions.settle_left(run.settled(now));
-        }
-        let has_lost = lost.iter().any(|lost| !lost.doubts.is_empty());
-        self.has_lost.store(has_lost, Ordering::SeqCst);
-        drop(lost);
-        for lost in closed {
+    pub(super) fn close_cases(&self, prove: impl Fn(Key, Instant)) -> HashSet<Key> {
+        let sessions = self.ledger.footprint().sessions;
+        let now = Instant::now();
+        for lost in self.take_closed(now) {
             if lost.case.finding() == Some(Finding::Gone) {
-                self.remove_ends(&lost);
+                self.lists.lock().remove_ends(&lost);
                 lost.doubts.iter().rev().for_each(|&(key, end)| prove(key, end));
             }
             sessions.inspect(|sessions| sessions.erase(lost.number));
@@ -201,62 +162,77 @@ impl Doubts {
             self.unclean_run.store(None);
             sessions.inspect(|sessions| sessions.drop_left());
         }
-        std::mem::take(&mut *self.held.lock())
+        std::mem::take(&mut self.lists.lock().held)
     }
 
-    fn remove_ends(&self, lost: &LostSession) {
-        let mut ends = self.ends.lock();
-        ends.sort_unstable();
-        for end in lost.ends.iter().rev() {
-            if let Ok(at) = ends.binary_search(end) {
-                ends.remove(at);
+    /// Removes the sessions that nothing waits for, and tells the ledger about the others.
+    fn take_closed(&self, now: Instant) -> Vec<LostSession> {
+        let is_over = |lost: &mut LostSession| match lost.case.wait(&self.cases, now) {
+            Wait::Over => true,
+            Wait::Unchecked => lost.doubts.is_empty(),
+            Wait::Until(_) | Wait::Proof => false,
+        };
+        let mut lists = self.lists.lock();
+        let closed = lists.lost.extract_if(.., is_over).collect();
+        // Under the lock, so that the ledger hears the latest finding last.
+        self.tell_ledger(&mut lists.lost, now);
+        let has_lost = lists.lost.iter().any(|lost| !lost.doubts.is_empty());
+        self.has_lost.store(has_lost, Ordering::SeqCst);
+        closed
+    }
+
+    fn tell_ledger(&self, open: &mut [LostSession], now: Instant) {
+        let sessions = self.ledger.footprint().sessions;
+        for lost in open {
+            self.share_if_unproven(lost);
+            let has_settled = lost.case.has_settled(now);
+            if std::mem::replace(&mut lost.has_settled, has_settled) != has_settled {
+                sessions.inspect(|sessions| sessions.settle(lost.number, has_settled));
             }
         }
-    }
-
-    pub(super) fn add(&self, until: Moment) {
-        let now = self.clock.now();
-        let mut ends = self.ends.lock();
-        // Only when the list is full, and not each time: a lost connection may add thousands of doubts, one
-        // by one.
-        if ends.len() == ends.capacity() {
-            ends.retain(|until| *until > now);
+        if let Some((sessions, run)) = sessions.zip(self.unclean_run.load_full()) {
+            sessions.settle_left(run.settled(now));
         }
-        ends.push(until);
     }
 
     /// Whether a session that may have had writes under way was never seen to end.
     pub(super) fn has_open_cases(&self) -> bool {
-        let (unclean_run, now) = (self.unclean_run.load(), Instant::now());
+        let unclean_run = self.unclean_run.load();
+        let now = Instant::now();
         let is_open =
             |lost: &LostSession| !lost.doubts.is_empty() && lost.case.wait(&self.cases, now) != Wait::Over;
         unclean_run
             .as_ref()
             .is_some_and(|run| run.wait(None, &self.cases, now) != Wait::Over)
-            || self.lost.lock().iter().any(is_open)
+            || self.lists.lock().lost.iter().any(is_open)
     }
+}
 
-    /// Asks the other gates to look for a session, if this one can't.
-    fn share(&self, lost: &mut LostSession) {
-        if let Wait::Until(_) | Wait::Unchecked = lost.case.wait(&self.cases, Instant::now()) {
-            self.publish(lost);
-        }
-    }
+// ---- other gates
 
+impl Doubts {
     /// Comes before the gate leaves a resource: its use has told the others of these sessions until then.
     pub(super) fn share_sessions_of(&self, key: Key) {
         let is_shared = matches!(self.ledger.footprint().presence, Presence::Shared(_));
         if !is_shared || !self.has_lost.load(Ordering::SeqCst) {
             return;
         }
-        for lost in self.lost.lock().iter_mut() {
+        for lost in &mut self.lists.lock().lost {
             if lost.has_doubt_at(key) && lost.case.finding() != Some(Finding::Gone) {
-                self.publish(lost);
+                self.share(lost);
             }
         }
     }
 
-    fn publish(&self, lost: &mut LostSession) {
+    /// Shares a session if this gate can't look for it.
+    fn share_if_unproven(&self, lost: &mut LostSession) {
+        if let Wait::Until(_) | Wait::Unchecked = lost.case.wait(&self.cases, Instant::now()) {
+            self.share(lost);
+        }
+    }
+
+    /// Asks the other gates to look for a session.
+    fn share(&self, lost: &mut LostSession) {
         if let Presence::Shared(crew) = self.ledger.footprint().presence
             && !lost.is_shared
             && !lost.doubts.is_empty()
@@ -269,62 +245,106 @@ impl Doubts {
     }
 
     pub(super) fn lost_case(&self, number: u64) -> Option<Arc<Case>> {
-        let lost = self.lost.lock();
-        lost.iter()
-            .find(|lost| lost.number == number)
-            .map(|lost| Arc::clone(&lost.case))
+        let lists = self.lists.lock();
+        let lost = lists.lost.iter().find(|lost| lost.number == number)?;
+        Some(Arc::clone(&lost.case))
     }
 
-    pub(super) fn add_lost(&self, mut session: LostSession) {
-        self.share(&mut session);
-        let mut lost = self.lost.lock();
-        self.has_lost
-            .fetch_or(!session.doubts.is_empty(), Ordering::SeqCst);
-        lost.push(session);
-        drop(lost);
-        self.cases.opened.notify_waiters();
+    /// Which other gates a change of this resource waits for.
+    pub(super) fn waits_for_gates(&self, resource: &str) -> Option<String> {
+        match self.ledger.footprint().presence {
+            Presence::Shared(crew) => crew.waits_for(resource),
+            Presence::Alone(_) | Presence::Unrecorded => None,
+        }
+    }
+}
+
+// ---- for operators, and for a stop
+
+impl Doubts {
+    /// How many writes are in doubt.
+    pub(super) fn count(&self) -> usize {
+        let now = Instant::now();
+        let mut lists = self.lists.lock();
+        lists.ends.retain(|end| *end > now);
+        let outlasting = lists.lost.iter().filter(|lost| self.outlasts(lost));
+        let late = outlasting.flat_map(|lost| &lost.ends).filter(|end| **end <= now);
+        lists.ends.len() + late.count()
     }
 
-    /// Whether a lost session keeps the resource from settling, whatever the time is.
-    pub(super) fn is_held(&self, key: Key) -> bool {
-        let holds = |lost: &LostSession| lost.has_doubt_at(key) && self.outlasts(lost);
-        self.has_lost.load(Ordering::SeqCst) && self.lost.lock().iter().any(holds)
+    /// What is left of the wait after a crash.
+    pub(super) fn hold_left(&self) -> Duration {
+        let Some(unclean_run) = &*self.unclean_run.load() else {
+            return Duration::ZERO;
+        };
+        let now = Instant::now();
+        match unclean_run.wait(None, &self.cases, now) {
+            Wait::Over | Wait::Unchecked => Duration::ZERO,
+            Wait::Until(until) => until - now,
+            Wait::Proof => unclean_run
+                .until()
+                .saturating_duration_since(now)
+                .max(Duration::from_secs(1)),
+        }
     }
 
-    fn outlasts(&self, lost: &LostSession) -> bool {
-        lost.case.wait(&self.cases, Instant::now()) > Wait::Unchecked
+    /// How long it takes until all doubts and the wait after a crash are over, if no proof comes.
+    pub(crate) fn settles_in(&self) -> Duration {
+        let last_end = self.lists.lock().ends.iter().copied().max();
+        let doubts_left = last_end.map_or(Duration::ZERO, |end| {
+            end.saturating_duration_since(Instant::now())
+        });
+        doubts_left.max(self.hold_left())
     }
 
-    /// The moment before which the change that is under way at this fence must not go to the ledger.
-    pub(super) fn hold_of(&self, fence: &Fence<'_>, active: &ActiveFence) -> Moment {
-        match active.core.step() {
-            Step::Open => Moment::default(),
-            Step::Draining | Step::Committing(_) | Step::Unstored { .. } => {
-                self.hold_of_change(fence, &active.named())
+    /// What a change of this resource waits for, and why.
+    pub(super) fn awaited(&self, key: Key, resource: &str) -> Option<(Awaited, String)> {
+        let now = Instant::now();
+        if let Some(why) = self.why_lost(key, now).or_else(|| self.interrupted.why(key, now)) {
+            return Some((Awaited::Session, why));
+        }
+        if let Some(why) = self.why_unclean_run(resource, now) {
+            return Some((Awaited::EarlierRun, why));
+        }
+        Some((Awaited::Gates, self.waits_for_gates(resource)?))
+    }
+
+    fn why_lost(&self, key: Key, now: Instant) -> Option<String> {
+        let lists = self.lists.lock();
+        let lost = lists
+            .lost_at(key)
+            .find(|lost| lost.case.wait(&self.cases, now) > Wait::Unchecked)?;
+        Some(format!("an answer was lost, and {}", lost.case.why()))
+    }
+
+    fn why_unclean_run(&self, resource: &str, now: Instant) -> Option<String> {
+        let unclean_run = self.unclean_run.load_full()?;
+        let why = unclean_run.why(Some(resource), &self.cases, now);
+        let why = why.unwrap_or_else(|| "its writes may still take effect".to_owned());
+        let waits = unclean_run.wait(Some(resource), &self.cases, now) > Wait::Unchecked;
+        waits.then(|| format!("the run before has not stopped cleanly, and {why}"))
+    }
+}
+
+impl Lists {
+    /// The lost sessions that have a doubt at this fence.
+    fn lost_at(&self, key: Key) -> impl Iterator<Item = &LostSession> {
+        self.lost.iter().filter(move |lost| lost.has_doubt_at(key))
+    }
+
+    fn remove_ends(&mut self, lost: &LostSession) {
+        self.ends.sort_unstable();
+        for end in lost.ends.iter().rev() {
+            if let Ok(at) = self.ends.binary_search(end) {
+                self.ends.remove(at);
             }
         }
     }
+}
 
-    /// The same for a change that may begin now.
-    pub(super) fn hold_of_change(&self, fence: &Fence<'_>, name: &str) -> Moment {
-        let unclean_run = self.unclean_run.load();
-        if unclean_run.is_none() && !self.has_lost.load(Ordering::SeqCst) {
-            return Moment::default();
-        }
-        // Before the findings are read, so that no later one is missed.
-        self.held.lock().insert(fence.key());
-        let now = Instant::now();
-        let lost = self.lost.lock();
-        let of_key = lost.iter().filter(|lost| lost.has_doubt_at(fence.key()));
-        let waits = of_key.map(|lost| lost.case.wait(&self.cases, now));
-        let of_run = unclean_run
-            .as_ref()
-            .map(|run| run.wait(Some(name), &self.cases, now));
-        match waits.chain(of_run).max() {
-            None | Some(Wait::Over | Wait::Unchecked) => Moment::default(),
-            Some(Wait::Until(until)) => self.clock.now().plus(until - now),
-            Some(Wait::Proof) => Moment(u64::MAX),
-        }
+impl LostSession {
+    fn has_doubt_at(&self, key: Key) -> bool {
+        self.doubts.iter().any(|doubt| doubt.0 == key)
     }
 }
 

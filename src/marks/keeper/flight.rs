@@ -396,11 +396,11 @@ impl<'k> Flight<'k> {
         let until = now.plus(Duration::from_nanos(self.settle_after));
         #[cfg(fence_mistakes)]
         let until = crate::mistakes::instead("leave-during-doubt", now, until);
-        keeper.doubts.add(until);
+        keeper.doubts.add(keeper.clock.instant(until));
         for fence_ref in self.fence_refs.iter() {
             let mut slot = fence_ref.fence.active();
             let active = active::open(&mut slot, &fence_ref.fence);
-            let hold = keeper.doubts.hold_of(&fence_ref.fence, active);
+            let hold = keeper.hold_of(&fence_ref.fence, active);
             let effects = active.core.doubt(&fence_ref.fence.door, until, now, hold);
             let deferred = active.defer(effects);
             drop(slot);

@@ -155,7 +155,7 @@ impl Keeper {
         active.is_named(resource, format);
         active.since.get_or_insert(now);
         active.raised_by = Some(Actor::Watch.into());
-        let hold = self.doubts.hold_of_change(&fence, resource);
+        let hold = self.hold_of_change(&fence, resource);
         let effects = active.core.raise(&fence.door, mark, now, hold);
         let deferred = active.defer(effects);
         drop(slot);

@@ -358,10 +358,7 @@ impl Keeper {
 
     /// Shuts the fence for another gate's change. The ledger hears of it when the fence has drained.
     fn follow(&self, fence: &Fence<'_>, active: &mut ActiveFence, want: Want) -> Effects {
-        let (now, hold) = (
-            self.clock.now(),
-            self.doubts.hold_of_change(fence, &active.named()),
-        );
+        let (now, hold) = (self.clock.now(), self.hold_of_change(fence, &active.named()));
         let (level, effects) = match want {
             Want::Raise(level) if active.core.compare(Claim::Token(level.token)) == Comparison::Raise => {
                 (level, active.core.raise(&fence.door, level.token, now, hold))

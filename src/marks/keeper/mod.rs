@@ -125,7 +125,7 @@ impl Keeper {
         let (clock, in_use) = (Clock::new(), Arc::default());
         let keeper = Arc::new(Keeper {
             fences,
-            doubts: Doubts::new(Arc::clone(&ledger), Arc::clone(&in_use), clock, begun, hold),
+            doubts: Doubts::new(Arc::clone(&ledger), Arc::clone(&in_use), begun, hold),
             floor_writer: FloorWriter::new(Arc::clone(&ledger), Arc::clone(&metrics)),
             ownership: Ownership::new(&ledger),
             raises: RaiseLog::new(Arc::clone(&metrics)),

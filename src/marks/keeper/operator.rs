@@ -268,7 +268,7 @@ impl Keeper {
             let now = self.clock.now();
             active.since.get_or_insert(now);
             fence.door.set_vacant(false);
-            let hold = self.doubts.hold_of_change(&fence, &order.resource);
+            let hold = self.hold_of_change(&fence, &order.resource);
             let effects = active.core.reset(&fence.door, order.token, now, hold);
             break (before, active.defer(effects));
         };

@@ -26,8 +26,8 @@ pub(crate) struct Recorded {
     /// `None` once all is known to have settled.
     session: Option<Session>,
     settle_after: Duration,
-    doubts: Vec<(Key, Moment)>,
-    ends: Vec<Moment>,
+    doubts: Vec<(Key, Instant)>,
+    ends: Vec<Instant>,
 }
 
 /// A record that is on its way to the ledger. A drop erases it.
@@ -146,7 +146,7 @@ impl Keeper {
         let held = self.doubts.close_cases(|key, until| {
             if let Some(fence) = self.fences.at(key) {
                 self.transition(&fence, |core, now, hold| {
-                    core.prove(&fence.door, until, now, hold)
+                    core.prove(&fence.door, self.clock.moment(until), now, hold)
                 });
             }
         });
@@ -190,6 +190,7 @@ impl Recorded {
         until: Moment,
     ) {
         if self.is_for(keeper) {
+            let until = keeper.clock.instant(until);
             self.doubts.extend(fences.map(|key| (key, until)));
             self.ends.push(until);
         }

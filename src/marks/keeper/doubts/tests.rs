@@ -1,0 +1,128 @@
+//! What a change waits for after a lost answer or a crash, and what ends that wait.
+
+use std::cell::RefCell;
+
+use siphasher::sip128::Hash128;
+
+use super::*;
+use crate::decide::proof::Session;
+use crate::marks::ledger::memory::MemoryLedger;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn doubts(begun: Instant, hold: Duration) -> Doubts {
+    Doubts::new(Arc::new(MemoryLedger::new()), Arc::default(), begun, hold)
+}
+
+fn key(number: u64) -> Key {
+    Key::from(Hash128 { h1: number, h2: 0 })
+}
+
+/// Loses a session with one write to this fence.
+fn lose(doubts: &Doubts, key: Key, until: Instant) -> Arc<Case> {
+    let session = Session {
+        upstream: "db".into(),
+        identity: Some("7".into()),
+    };
+    let case = doubts.cases.open(session, until, HOUR);
+    doubts.add(until);
+    doubts.add_lost(LostSession {
+        number: doubts.next_session.fetch_add(1, Ordering::Relaxed),
+        case: Arc::clone(&case),
+        doubts: vec![(key, until)],
+        ends: vec![until],
+        is_shared: false,
+        has_settled: false,
+    });
+    case
+}
+
+fn nothing_is_proven(_: Key, _: Instant) {
+    panic!("no session was seen to be gone");
+}
+
+#[test]
+fn nothing_waits_without_a_doubt() {
+    let doubts = doubts(Instant::now(), Duration::ZERO);
+    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Over);
+    assert_eq!(doubts.awaited(key(1), "a"), None);
+    assert_eq!(doubts.settles_in(), Duration::ZERO);
+    assert!(doubts.close_cases(nothing_is_proven).is_empty());
+}
+
+#[test]
+fn a_doubt_counts_until_its_end() {
+    let doubts = doubts(Instant::now(), Duration::ZERO);
+    doubts.add(Instant::now() + HOUR);
+    doubts.add(Instant::now());
+    assert_eq!(doubts.count(), 1);
+    assert!((HOUR / 2..=HOUR).contains(&doubts.settles_in()));
+}
+
+#[test]
+fn a_lost_session_holds_only_the_fences_of_its_writes() {
+    let doubts = doubts(Instant::now(), Duration::ZERO);
+    let until = Instant::now() + HOUR;
+    lose(&doubts, key(1), until);
+    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Until(until));
+    assert_eq!(doubts.awaited(key(1), "a").unwrap().0, Awaited::Session);
+    assert!(doubts.is_held(key(1)));
+    assert_eq!(doubts.wait_of_change(key(2), "b"), Wait::Over);
+    assert!(!doubts.is_held(key(2)));
+}
+
+#[test]
+fn a_session_that_is_seen_alive_outlasts_its_time() {
+    let doubts = doubts(Instant::now(), Duration::ZERO);
+    let case = lose(&doubts, key(1), Instant::now());
+    assert_eq!(doubts.count(), 0);
+    assert!(!doubts.is_held(key(1)));
+
+    case.note(Finding::Alive, Instant::now());
+    doubts.close_cases(nothing_is_proven);
+    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Proof);
+    assert_eq!(doubts.count(), 1);
+    assert!(doubts.is_held(key(1)));
+}
+
+#[test]
+fn proof_ends_only_the_doubts_of_its_session() {
+    let doubts = doubts(Instant::now(), Duration::ZERO);
+    let until = Instant::now() + HOUR;
+    let gone = lose(&doubts, key(1), until);
+    lose(&doubts, key(1), until);
+
+    gone.note(Finding::Gone, Instant::now());
+    let proven = RefCell::new(Vec::new());
+    doubts.close_cases(|key, end| proven.borrow_mut().push((key, end)));
+    assert_eq!(proven.into_inner(), [(key(1), until)]);
+    assert_eq!(doubts.count(), 1);
+    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Until(until));
+}
+
+#[test]
+fn proof_returns_the_waiting_fence_and_is_given_without_the_lock() {
+    let doubts = doubts(Instant::now(), Duration::ZERO);
+    let case = lose(&doubts, key(1), Instant::now() + HOUR);
+    doubts.wait_of_change(key(1), "a");
+    assert!(doubts.has_open_cases());
+
+    case.note(Finding::Gone, Instant::now());
+    let held = doubts.close_cases(|_, _| assert!(!doubts.lists.is_locked()));
+    assert_eq!(held, HashSet::from([key(1)]));
+    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Over);
+    assert!(!doubts.has_open_cases());
+}
+
+#[test]
+fn after_a_crash_the_longer_wait_counts() {
+    let begun = Instant::now();
+    let doubts = doubts(begun, HOUR);
+    assert_eq!(doubts.awaited(key(1), "a").unwrap().0, Awaited::EarlierRun);
+    assert!((HOUR / 2..=HOUR).contains(&doubts.hold_left()));
+
+    lose(&doubts, key(1), begun + HOUR / 2);
+    lose(&doubts, key(2), begun + HOUR * 2);
+    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Until(begun + HOUR));
+    assert_eq!(doubts.wait_of_change(key(2), "b"), Wait::Until(begun + HOUR * 2));
+}
