@@ -86,13 +86,26 @@
 //! - *ledger*: where marks are durable.
 //! - *owner*: an instance that may admit writes.
 //! - *join*: a gate records durably that it uses a resource. Until then, and after it *leaves*, the fence is *away*.
+//! - *use*: the ledger's record that a gate has joined a resource and has not left it. (The pool's `Use` only says what a
+//!   connection is for.)
+//! - *footprint*: what a gate records about itself in the ledger, so that others wait less after its crash: its backends,
+//!   its sessions and its uses.
 //! - *proof*: the store confirms that a session is gone, so that its writes have settled.
 //! - *case*: a session that awaits proof.
+//! - *look*: one check of something that can change. A look for a case asks the store whether the session is still there.
+//! - *sighting*: the result of the latest look for a case, as the gates share it: gone, alive or out of sight.
 //! - *door*: the atomics of a fence. A request with the current token needs nothing else.
 //! - *floor*: the lowest token for the resources whose marks are forgotten.
 //! - *tenure*: one period of ownership. It *lapses* when the instance can't be sure of it.
 //! - *crew*: all active gates. A *seat* is one gate's part in one resource.
+//! - *want*: a raise or a reset that is recorded in the shared ledger, and waits until the other gates have left the resource.
+//! - *offer*: a token that comes with a join. If it is higher than the mark, it becomes the mark, or a want if the
+//!   change has to wait.
+//! - *standing*: the shared ledger's answer to a join or a change: whether the gate has joined, the mark, and any want that
+//!   has kept the gate out.
 //! - *memo*: a list that is stored beside the marks.
+//! - *prelude*: a request that only prepares writes, such as a login or a `BEGIN`. If it fails, the client may give up a
+//!   write that `hold` never sees.
 
 pub mod base;
 pub mod cli;
