@@ -74,7 +74,8 @@
 //!
 //! - *token*: the number that a client sends with a request.
 //! - *claim*: a resource that a request names, with the token that it presents for it.
-//! - *verdict*: what the rules say about a request, before any mark is looked at.
+//! - *verdict*: what the rules say about a request, before any mark is looked at. In `hold`, whether the success of
+//!   a job is shown, refuted or unknown.
 //! - *mark*: the highest token of a resource that is stored durably.
 //! - *fence*: the state of one resource.
 //! - *raise*: a higher token lifts the mark.
@@ -104,6 +105,7 @@
 //! - *standing*: the shared ledger's answer to a join or a change: whether the gate has joined, the mark, and any want that
 //!   has kept the gate out.
 //! - *memo*: a list that is stored beside the marks.
+//! - *way*: one `--via` or `--catch` of `hold`.
 //! - *prelude*: a request that only prepares writes, such as a login or a `BEGIN`. If it fails, the client may give up a
 //!   write that `hold` never sees.
 

@@ -1,12 +1,13 @@
 //! `--strict`: asks each gate before the job whether it can protect it. The answers to the job's own requests tell
 //! the rest (`verdict/`).
 
+use futures_util::future::join_all;
+
 use super::printable::printable;
 use super::verdict::{Gap, Review};
 use super::via::{NoReport, Question};
 use super::{Plan, Stop};
 use crate::endpoint::{Endpoint, Protocol};
-use futures_util::future::join_all;
 
 /// What the hosts of a URL say about the job's protection. The texts are for the user.
 enum Finding {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::choice::Chosen;
@@ -9,7 +10,6 @@ use super::say::say;
 use super::signals::Signals;
 use super::{BUSY, Options, RETRY, Stop};
 use crate::locks::{Doing, Lock, Number, Obstacle, Progress, Taken, Trouble};
-use futures_util::future::join_all;
 
 /// Why `hold` has not got a lock.
 pub(super) enum NotTaken {

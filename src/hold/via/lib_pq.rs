@@ -3,7 +3,7 @@
 //! Other clients get none. With TLS they would tell the server that they could bind their login to it, and a server
 //! that has TLS itself takes that for an attack. Nor can the job's URL turn TLS off: scripts append their own query.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::fs::MetadataExt;
@@ -15,12 +15,12 @@ use ring::rand::SystemRandom;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::{ServerConfig, ServerConnection};
+use tokio::task::spawn_blocking;
 
 use super::opening::Link;
 use super::{Port, peer};
 use crate::net::{Session, Stream};
 use crate::wire::postgres::SSL_REQUEST;
-use tokio::task::spawn_blocking;
 
 /// Makes the handshake if the client asks for it and has lib/pq. Other clients come back unchanged.
 pub(super) async fn offer_tls(mut client: Link, port: &Port) -> io::Result<Link> {
@@ -47,8 +47,7 @@ pub(super) async fn offer_tls(mut client: Link, port: &Port) -> io::Result<Link>
 }
 
 fn has_lib_pq(program: &File) -> io::Result<bool> {
-    type FileId = (u64, u64, i64);
-    static KNOWN: LazyLock<Mutex<HashMap<FileId, bool>>> = LazyLock::new(Mutex::default);
+    static KNOWN: Mutex<BTreeMap<(u64, u64, i64), bool>> = Mutex::new(BTreeMap::new());
     let file = program.metadata()?;
     let mut known = KNOWN.lock();
     let key = (file.dev(), file.ino(), file.ctime_nsec());

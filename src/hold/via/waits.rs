@@ -3,7 +3,7 @@
 use std::future::pending;
 
 use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use tokio::time::sleep;
 
 use super::{Port, Question};
@@ -12,7 +12,6 @@ use crate::hold::printable::printable;
 use crate::hold::verdict::{Sent, Target};
 use crate::hold::{RETRY, SILENT_MAX};
 use crate::report::Wait;
-use futures_util::future::join_all;
 
 /// A request that the gate may let wait.
 #[derive(Clone)]
