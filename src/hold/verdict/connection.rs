@@ -52,7 +52,7 @@ impl Connection {
             Event::Opened => {}
             Event::Command(command) => self.transaction.command = Some(command),
             Event::LogsIn { database, effect } => self.log_in(database, effect),
-            Event::Sent(request) => self.waiting.push_back(Sent { request, at: now }),
+            Event::Sent(request) => self.send(Sent { request, at: now }, context),
             Event::Extended { what, effect } => self.extend(what, effect),
             Event::AnswerBegan => self.begin_answer(context),
             Event::PathExists => self.note_path(context),
@@ -127,6 +127,14 @@ impl Connection {
             login.request.effect = effect;
         }
         self.transaction.database = Some(database);
+    }
+
+    fn send(&mut self, sent: Sent, context: &mut Context<'_>) {
+        // It may never get an answer. If its token is stale, the gate refuses it at once.
+        if let Effect::Pop(_) = sent.request.effect {
+            context.contact.note_answer(&sent);
+        }
+        self.waiting.push_back(sent);
     }
 
     fn extend(&mut self, what: Option<String>, effect: Effect) {

@@ -45,9 +45,7 @@ impl Transaction {
             }
             Outcome::Declined => {
                 self.note_answer(sent, evidence);
-                if let Some(write) = self.write_of(sent) {
-                    evidence.note_answered(&write);
-                }
+                self.note_repetition(sent, evidence);
             }
             Outcome::Unavailable => self.note_answer(sent, evidence),
             Outcome::NoSession => {}
@@ -120,7 +118,8 @@ impl Transaction {
         let failure = refusal.unwrap_or_else(Failure::broken);
         for sent in unanswered {
             match sent.request.effect {
-                Effect::Pop(_) => {}
+                // An idle worker always has one. It is all that could repeat a failed pop.
+                Effect::Pop(_) => self.note_repetition(sent, evidence),
                 Effect::Prelude if self.has_left => {}
                 _ => self.fail(sent, &failure, evidence, now),
             }
@@ -154,6 +153,13 @@ impl Transaction {
             });
         }
         self.last_failure = Some(failure.clone());
+    }
+
+    /// The request has written nothing, but makes up for an earlier try of itself.
+    fn note_repetition(&self, sent: &Sent, evidence: &mut Evidence) {
+        if let Some(write) = self.write_of(sent) {
+            evidence.note_answered(&write);
+        }
     }
 
     fn keep(&mut self, sent: &Sent) {

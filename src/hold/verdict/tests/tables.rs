@@ -154,6 +154,26 @@ fn a_failed_write_is_missing_until_it_is_repeated() {
             ("write a1; done; read; break", "shown"),
             ("write a1; done; pop a2; break", "shown"),
             ("write a1; done; pop a2; draining", "refuted: SET a2"),
+            (
+                "read; done; pop a2; upstream-unreachable; pop a2; leave; break",
+                "shown",
+            ),
+            (
+                "read; done; pop a2; reset; connect; pop a2; leave; break",
+                "shown",
+            ),
+            (
+                "read; done; pop a2; reset; connect; pop a2; reset",
+                "refuted: the gate reset",
+            ),
+            (
+                "read; done; pop a2; reset; connect; pop a2; stale-token",
+                "refuted: the gate refused",
+            ),
+            (
+                "read; done; write a1; draining; pop a2; leave; break",
+                "refuted: SET a1",
+            ),
             ("folder a; unmatched-write; write a/1; exists; done", "shown"),
             (
                 "folder b; unmatched-write; write a/1; exists; done",
