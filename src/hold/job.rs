@@ -7,9 +7,10 @@
 //! runs when a signal comes is a worker: it gets the signal, and is waited for.
 
 use std::collections::HashSet;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, ErrorKind};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
 use std::time::Duration;
 
@@ -96,7 +97,7 @@ impl Job {
                 ErrorKind::NotFound => 127,
                 _ => 126,
             };
-            Stop::new(exit_code, format!("{}: {error}", command[0].display()))
+            Stop::new(exit_code, not_started(&command[0], &error))
         })?;
         let command = child.id().cast_signed();
         Ok(Job {
@@ -303,6 +304,19 @@ impl Job {
                 self.sessions.extend((!is_known).then_some(process.session));
             }
         }
+    }
+}
+
+/// An assignment or a whole command line in the place of the program may have a password, so only its start is shown.
+fn not_started(program: &OsStr, error: &io::Error) -> String {
+    let program = program.to_string_lossy();
+    match program.split_once(|sign: char| sign == '=' || sign.is_whitespace()) {
+        Some((start, _)) if !Path::new(&*program).exists() => {
+            format!(
+                "{start}…: {error}; hold starts no shell, so put a command line behind `sh -c`, or a variable behind `env`"
+            )
+        }
+        _ => format!("{program}: {error}"),
     }
 }
 

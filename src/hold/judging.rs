@@ -29,7 +29,7 @@ pub(super) async fn judge(outcome: Result<u8, Stop>, ports: &Ports, plan: &Plan<
     let _late = timeout(SEARCH_MAX, answer_questions(&mut review, plan)).await;
     if code != 0 {
         // A job that has failed for its own reasons has said so itself.
-        return match review.verdict().lost_write() {
+        return match review.cause_of_failure() {
             Some(cause) => Err(Stop::new(
                 code,
                 format!("the command has exited with {code}, and {cause}"),

@@ -12,6 +12,7 @@ use super::printable::printable;
 use super::{Options, Stop, Wanted};
 use crate::base::clock::wall_ms;
 use crate::base::time::rfc3339;
+use crate::base::url::has_secret_inside;
 
 pub(super) fn last_line(stop: &Stop, options: &Options) -> String {
     let time = rfc3339(wall_ms());
@@ -50,7 +51,14 @@ async fn other_holder(chosen: &mut Chosen, own: &Held) -> Option<String> {
     if chosen.is_command() {
         return None;
     }
-    let answer = timeout(ANSWER_MAX, chosen.lock.holder()).await;
+    let asking = async {
+        match chosen.lock.holder().await {
+            // The connection may have ended with the lock. The next question opens a new one.
+            Err(_) => chosen.lock.holder().await,
+            answer => answer,
+        }
+    };
+    let answer = timeout(ANSWER_MAX, asking).await;
     let number = answer.ok()?.ok()?.filter(|number| *number != own.number)?;
     Some(format!(
         "; another process has {} now, and its token is {number}",
@@ -60,7 +68,7 @@ async fn other_holder(chosen: &mut Chosen, own: &Held) -> Option<String> {
 
 /// Of a lock without a name, only the scheme is shown. The rest of its URL or command may be secret.
 fn name_of(lock: &Wanted, options: &Options) -> String {
-    if let Some(name) = lock.name_for_people(options) {
+    if let Some(name) = lock.name_for_people(options).filter(|name| !may_be_secret(name)) {
         return format!("\"{}\"", printable(&name));
     }
     match lock.url.split_once(':') {
@@ -69,6 +77,11 @@ fn name_of(lock: &Wanted, options: &Options) -> String {
         }
         _ => "(unknown)".into(),
     }
+}
+
+/// A URL in the place of a name can have a password.
+fn may_be_secret(name: &str) -> bool {
+    name.contains("://") || has_secret_inside(name)
 }
 
 /// The holder is only for the message, so a lock service that is away delays the end by little.

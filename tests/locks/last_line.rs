@@ -1,20 +1,30 @@
 //! The last line of a failed run has the time, the lock, the token, the cause and the other holder.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use super::hold::{SHORT_TTL, hold, run, signal, text_of};
 use crate::harness::etcd::Etcd;
-use crate::harness::gate::{Setup, start_with};
+use crate::harness::gate::{self, Setup, start_with};
+use crate::harness::locks::{PASSWORD, Service};
 
 #[test]
-fn a_paused_holder_names_its_successor() {
+fn a_paused_holder_in_etcd_names_its_successor() {
     let etcd = Etcd::one();
-    let lock = etcd.endpoint(0).replace("http://", "etcd://") + "/nightly";
+    assert_successor_is_named(&etcd.endpoint(0).replace("http://", "etcd://"));
+}
+
+#[test]
+fn a_paused_holder_in_a_database_names_its_successor() {
+    let server = Service::postgres();
+    assert_successor_is_named(&format!("postgres://me:{PASSWORD}@127.0.0.1:{}/app", server.port));
+}
+
+fn assert_successor_is_named(lock: &str) {
     let folder = tempfile::tempdir().unwrap();
     let [old_token, new_token] = ["old", "new"].map(|name| folder.path().join(name));
     let start = |token: &std::path::Path| {
         let script = format!("echo $FENCING_TOKEN > {}; exec sleep 60", token.display());
-        hold(&lock, &["--ttl", SHORT_TTL], &script)
+        hold(lock, &["--name", "nightly", "--ttl", SHORT_TTL], &script)
             .stderr(Stdio::piped())
             .spawn()
             .unwrap()
@@ -25,7 +35,7 @@ fn a_paused_holder_names_its_successor() {
     let mut new = start(&new_token);
     let new_token = text_of(&new_token);
 
-    let busy = run(hold(&lock, &["--try"], "true"));
+    let busy = run(hold(lock, &["--name", "nightly", "--try"], "true"));
     let cause = format!("another process has the lock; its number is {new_token}");
     assert_eq!(
         (busy.0, after_time(&busy.1)),
@@ -72,6 +82,43 @@ fn a_refused_write_is_named_whatever_the_jobs_exit_code_is() {
 #[test]
 fn a_job_that_fails_for_its_own_reasons_gets_no_line() {
     assert_eq!(run(hold("exec:echo 7", &[], "exit 3")), (3, String::new()));
+}
+
+#[test]
+fn a_job_that_finds_no_gate_gets_a_line_also_without_strict() {
+    let (code, said) = run(hold(
+        "exec:echo 7",
+        &["--via", "STORE=http://127.0.0.1:1"],
+        "curl -sf $STORE/a",
+    ));
+    let start = "lock (exec), token 7: the command has exited with 22, and its last request at $STORE has failed: the gate";
+    assert!(code == 22 && after_time(&said).starts_with(start), "{said}");
+}
+
+#[test]
+fn a_password_in_the_place_of_a_name_or_a_program_is_not_shown() {
+    for (name, program) in [
+        ("redis://:hush@host", "/missing"),
+        ("a", "PGPASSWORD=hush"),
+        ("a", "psql postgres://job:hush@host"),
+    ] {
+        let mut command = Command::new(gate::program());
+        command.args([
+            "hold",
+            "--lock",
+            "exec:echo 7",
+            "--no-via",
+            "--name",
+            name,
+            "--",
+            program,
+        ]);
+        let (code, said) = run(command);
+        assert!(
+            code == 127 && after_time(&said).contains("token 7") && !said.contains("hush"),
+            "{said}"
+        );
+    }
 }
 
 #[test]

@@ -33,6 +33,9 @@ pub(in crate::hold) enum Cause {
     TooManyFailures { way: String },
     #[error("{NO_EVIDENCE}: no request at {way} has gone through to the store; {ELSEWHERE}")]
     NoAnswer { way: String },
+    /// It changes no exit code.
+    #[error("its last request at {way} has failed: {why}")]
+    LastRequest { way: String, why: String },
 }
 
 /// Writes that the gate or `hold` has turned away.

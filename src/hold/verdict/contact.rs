@@ -20,6 +20,8 @@ pub(in crate::hold) struct Contact {
     /// The first sign that a stale holder could write.
     pub(super) gap: Option<Gap>,
     has_refusal: bool,
+    /// The latest refusal or failed connection, unless the store has answered since.
+    pub(super) last_trouble: Option<String>,
     /// The first write that was refused for its token, or dropped. It stands for all of them.
     refused: Option<Rejection>,
     /// The writes that got a reset as their answer, and were not repeated with success.
@@ -54,7 +56,8 @@ impl Contact {
         self.is_unknown() && !self.has_refusal && self.unopened.is_none() && self.reset.is_empty()
     }
 
-    pub(super) fn note_unreachable(&mut self) {
+    pub(super) fn note_unreachable(&mut self, why: &str) {
+        self.last_trouble = Some(printable(why));
         self.is_reached = false;
     }
 
@@ -103,6 +106,7 @@ impl Contact {
             Outcome::Done | Outcome::Uncommitted | Outcome::Declined | Outcome::Unavailable => {
                 self.note_answer(sent?);
                 self.logins.note_accepted(&sent?.request);
+                self.last_trouble = None;
             }
         }
         None
@@ -157,6 +161,7 @@ impl Contact {
         self.has_refusal = true;
         let refusal = refused.refusal.cause_first();
         let why = printable(&refusal.to_string()) + refused.cure;
+        self.last_trouble = Some(why.clone());
         let warning = Warning::of_refusal(&refusal, &why, write);
         if let Some(what) = write.filter(|_| refusal.is_for_token()) {
             self.count(what, RejectionKind::Refused { why }, now);

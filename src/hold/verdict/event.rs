@@ -126,7 +126,9 @@ pub(in crate::hold) enum PortEvent {
     /// The job has connected.
     Used,
     /// The gate takes no connection.
-    Unreachable,
+    Unreachable {
+        why: String,
+    },
     /// A request has passed. `fencing` is what its answer says, if that is a gate's.
     Passed {
         what: String,

@@ -78,14 +78,6 @@ impl Verdict {
             Verdict::Unknown(cause) => is_strict.then_some(cause),
         }
     }
-
-    /// What may have made a job fail.
-    pub(super) fn lost_write(self) -> Option<Cause> {
-        match self {
-            Verdict::Refuted(cause) | Verdict::Unknown(cause @ Cause::Missing { .. }) => Some(cause),
-            Verdict::Shown | Verdict::Unknown(_) => None,
-        }
-    }
 }
 
 impl Review {
@@ -130,6 +122,14 @@ impl Review {
             return Some(Verdict::Unknown(Cause::TooManyFailures { way }));
         }
         (self.has_led && !findings.has_reached_store).then_some(Verdict::Unknown(Cause::NoAnswer { way }))
+    }
+
+    /// What may have made a job fail, if `hold` has seen it.
+    pub(super) fn cause_of_failure(&self) -> Option<Cause> {
+        match self.verdict() {
+            Verdict::Refuted(cause) | Verdict::Unknown(cause @ Cause::Missing { .. }) => Some(cause),
+            Verdict::Shown | Verdict::Unknown(_) => self.ways.iter().find_map(Findings::last_trouble),
+        }
     }
 
     /// What the user should know after the job, whatever its exit code is.

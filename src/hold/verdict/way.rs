@@ -42,6 +42,7 @@ pub(super) struct Findings {
     pub(super) has_overflowed: bool,
     pub(super) search: Search,
     pub(super) refused_login: Option<Warning>,
+    last_trouble: Option<String>,
 }
 
 impl Way {
@@ -60,7 +61,7 @@ impl Way {
         let contact = &mut self.contacts[port.gate];
         match event {
             PortEvent::Used => self.is_used = true,
-            PortEvent::Unreachable => contact.note_unreachable(),
+            PortEvent::Unreachable { why } => contact.note_unreachable(&why),
             PortEvent::Passed {
                 what,
                 fencing,
@@ -124,6 +125,10 @@ impl Way {
             has_reached_store: evidence.has_reached_store,
             has_overflowed: evidence.has_overflowed,
             search: Search::new(evidence, has_led),
+            last_trouble: self
+                .contacts
+                .iter()
+                .find_map(|contact| contact.last_trouble.clone()),
             refused_login: self
                 .contacts
                 .iter_mut()
@@ -141,6 +146,13 @@ impl Findings {
     pub(super) fn gap(&self) -> Option<Cause> {
         Some(Cause::Unprotected {
             gap: self.gap.clone()?,
+            way: self.label.clone(),
+        })
+    }
+
+    pub(super) fn last_trouble(&self) -> Option<Cause> {
+        Some(Cause::LastRequest {
+            why: self.last_trouble.clone()?,
             way: self.label.clone(),
         })
     }

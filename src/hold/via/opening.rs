@@ -114,7 +114,7 @@ impl Link {
         };
         // The clients of a cluster also try nodes that are down.
         if reason == Reason::UpstreamUnreachable && port.purpose != Purpose::FromReply {
-            port.report(PortEvent::Unreachable);
+            port.report(PortEvent::Unreachable { why: message.clone() });
         }
         if !port.warnings.is_silent() {
             say!("{message}");

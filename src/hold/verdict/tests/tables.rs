@@ -372,6 +372,40 @@ fn a_refused_login_is_a_warning_only_if_its_request_never_gets_in() {
 }
 
 #[test]
+fn a_failed_job_learns_of_a_lost_write_or_of_its_last_trouble() {
+    let rows = [
+        (
+            true,
+            "write a1; break; connect; read; done",
+            Some("SET a1 at $STORE has failed"),
+        ),
+        (
+            false,
+            "write a1; stale-token; read; done",
+            Some("the gate refused SET a1"),
+        ),
+        (
+            false,
+            "read; draining",
+            Some("its last request at $STORE has failed: draining"),
+        ),
+        (false, "read; draining; read; declined", None),
+        (true, "write a1; done; unmatched", None),
+    ];
+    for (is_strict, steps, wanted) in rows {
+        let cause = run(is_strict, steps)
+            .end(true)
+            .cause_of_failure()
+            .map(|cause| cause.to_string());
+        assert_eq!(cause.is_some(), wanted.is_some(), "{steps}: {cause:?}");
+        assert!(
+            cause.unwrap_or_default().contains(wanted.unwrap_or_default()),
+            "{steps}"
+        );
+    }
+}
+
+#[test]
 fn more_failed_writes_than_can_be_kept_are_no_success() {
     let mut job = Job::new(true);
     job.connect(1);
