@@ -113,12 +113,12 @@ impl Connection {
 
     /// Whether a prelude finds the store down with this outcome, and the client's command line is not known yet.
     pub(super) fn lacks_command(&self, outcome: &Outcome) -> bool {
-        let is_prelude = self
-            .oldest()
-            .is_some_and(|sent| sent.request.effect == Effect::Prelude);
-        is_prelude
+        outcome.failure_kind() == Some(RefusalKind::Unreachable)
             && self.transaction.command.is_none()
-            && outcome.failure_kind() == Some(RefusalKind::Unreachable)
+            && self
+                .waiting
+                .iter()
+                .any(|sent| sent.request.effect == Effect::Prelude)
     }
 
     fn log_in(&mut self, database: Target, effect: Effect) {

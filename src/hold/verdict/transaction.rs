@@ -116,11 +116,17 @@ impl Transaction {
         // A database's session ends with its refusal.
         let refusal = self.last_failure.clone().filter(|_| self.database.is_some());
         let failure = refusal.unwrap_or_else(Failure::broken);
+        // If the store is down, the gate refuses only the first command of a pipeline, and closes.
+        let outage = self
+            .last_failure
+            .clone()
+            .filter(|last| last.kind == RefusalKind::Unreachable);
         for sent in unanswered {
             match sent.request.effect {
                 // An idle worker always has one. It is all that could repeat a failed pop.
                 Effect::Pop(_) => self.note_repetition(sent, evidence),
                 Effect::Prelude if self.has_left => {}
+                Effect::Prelude => self.fail(sent, outage.as_ref().unwrap_or(&failure), evidence, now),
                 _ => self.fail(sent, &failure, evidence, now),
             }
         }

@@ -57,6 +57,11 @@ class Redis:
     def read(self, name):
         return {b":0\r\n": False, b":1\r\n": True}[self.send("EXISTS", name.replace("/", ":"))]
 
+    def greet(self):
+        """As ioredis does, without a wait between the commands."""
+        self.send("HELLO 2\r\nCLIENT SETNAME job")
+        self.connection.read()
+
     def script(self, command, size, name):
         """Writes with `EVAL` or `EVALSHA`. The script has about so many bytes."""
         script = "redis.call('SET', KEYS[1], 1) --".ljust(int(size), "-")

@@ -134,6 +134,7 @@ COMPARED += [
     ("EVALSHA repeats a lost EVAL", "redis", 0, f"{FIRST}; script EVAL 60 a/#2; FREEZE_GATE; &script EVAL 60 a/#3; START_GATE; connect; script EVALSHA 60 a/#3"),
     ("a waiting pop repeats a lost one", "redis", 0, f"{FIRST}; &tell BLPOP a:list 0; KILL_STORE; START_STORE; connect; &tell BLPOP a:list 0"),
     ("a waiting pop repeats a refused one", "redis", 0, f"{FIRST}; KILL_STORE; connect; send BLPOP a:list 0; START_STORE; connect; &tell BLPOP a:list 0"),
+    ("a pipelined login waits for the store", "redis", 0, f"KILL_STORE; connect; greet; START_STORE; {READ}"),
     ("EVAL with another key repeats nothing", "redis", 76, f"{LOST_SCRIPT}; script EVAL 50 a/#3"),
     ("an EVALSHA that Redis doesn't know repeats nothing", "redis", 76, f"{LOST_SCRIPT}; script EVALSHA 50 a/#2".replace("50", "70")),
 ]

@@ -255,6 +255,14 @@ fn a_failed_prelude_stands_for_the_write_that_may_have_followed() {
                 "refuted: the client has left before the answer",
             ),
             ("read; done; connect; login a; no-session; break", "shown"),
+            (
+                "run x; prelude; prelude; upstream-unreachable; break; connect; run x; read; done",
+                "shown",
+            ),
+            (
+                "run x; prelude; write a1; upstream-unreachable; break; connect; run x; read; done",
+                "unknown: SET a1",
+            ),
             ("read; done; unsent; break", "unknown: a request"),
             (
                 "run x; prelude; upstream-unreachable; break; connect; run x; read; done",
