@@ -110,6 +110,13 @@ class Postgres(Sql):
     def __init__(self, port, user="job"):
         self.connection = importlib.import_module("psycopg2").connect(host="127.0.0.1", port=port, user=user, dbname="postgres")
         self.connection.autocommit = True
+        self.second = None
+
+    def bind(self, name):
+        """As JDBC does, it asks for binary results only once it knows the statement."""
+        is_known = self.second is not None
+        self.second = self.second or importlib.import_module("psycopg").connect(self.connection.dsn, autocommit=True)
+        self.second.execute("INSERT INTO t VALUES (%s)", [name], prepare=True, binary=is_known)
 
 
 class Mysql(Sql):
@@ -117,6 +124,18 @@ class Mysql(Sql):
         pymysql = importlib.import_module("pymysql")
         flags = pymysql.constants.CLIENT.MULTI_STATEMENTS
         self.connection = pymysql.connect(host="127.0.0.1", port=port, user=user, db="app", autocommit=True, client_flag=flags)
+        self.statement = None
+
+    def bind(self, name):
+        """Only the first execution on a connection has the parameter's type. PyMySQL itself prepares nothing."""
+        types = b"\0"
+        if not self.statement:
+            self.connection._execute_command(0x16, "INSERT INTO t VALUES (?)")
+            success, _parameter, _end = (self.connection._read_packet() for _ in range(3))
+            self.statement = success.get_bytes(1, 4)
+            types = b"\1\xfd\0"
+        self.connection._execute_command(0x17, self.statement + b"\0\1\0\0\0\0" + types + bytes([len(name)]) + name.encode())
+        self.connection._read_packet()
 
 
 CLIENTS = {"http": Http, "redis": Redis, "tcp": Redis, "postgres": Postgres, "mysql": Mysql}

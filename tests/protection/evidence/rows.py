@@ -126,6 +126,11 @@ COMPARED += [
     ("a text that is too long repeats no write", "postgres mysql", 76, f"CRASH 50ms; {FIRST}; START_GATE; connect; send SELECT 'HUGE'"),
 ]
 
+LOST_BINDING = "connect; bind a/#1; FREEZE_GATE; &bind a/#2; START_GATE; connect"
+COMPARED += [
+    ("a prepared write is repeated on a new connection", "postgres mysql", 0, f"{LOST_BINDING}; bind a/#2"),
+    ("a prepared write with other values repeats nothing", "postgres mysql", 76, f"{LOST_BINDING}; bind a/#3"),
+]
 LOST_SCRIPT = f"{FIRST}; FREEZE_GATE; &script EVALSHA 50 a/#2; START_GATE; connect"
 COMPARED += [
     ("EVAL repeats a lost EVALSHA", "redis", 0, f"{LOST_SCRIPT}; script EVAL 50 a/#2"),
