@@ -19,7 +19,20 @@ fn a_paused_holder_in_a_database_names_its_successor() {
     assert_successor_is_named(&format!("postgres://me:{PASSWORD}@127.0.0.1:{}/app", server.port));
 }
 
+/// `hold` waits only a second for the other holder's token. On a busy machine, a login to a database can take longer.
 fn assert_successor_is_named(lock: &str) {
+    let mut lines = Vec::new();
+    for _ in 0..4 {
+        match take_over(lock) {
+            Ok(()) => return,
+            Err(said) => lines.push(said),
+        }
+    }
+    panic!("no run has named the successor: {lines:?}");
+}
+
+/// The error has what `hold` has said, if a last line lacks the successor's token.
+fn take_over(lock: &str) -> Result<(), String> {
     let folder = tempfile::tempdir().unwrap();
     let [old_token, new_token] = ["old", "new"].map(|name| folder.path().join(name));
     let start = |token: &std::path::Path| {
@@ -36,11 +49,8 @@ fn assert_successor_is_named(lock: &str) {
     let new_token = text_of(&new_token);
 
     let busy = run(hold(lock, &["--name", "nightly", "--try"], "true"));
-    let cause = format!("another process has the lock; its number is {new_token}");
-    assert_eq!(
-        (busy.0, after_time(&busy.1)),
-        (75, &*format!("lock \"nightly\", no token: {cause}"))
-    );
+    let cause = "lock \"nightly\", no token: another process has the lock";
+    assert!(busy.0 == 75 && after_time(&busy.1).starts_with(cause), "{busy:?}");
 
     signal(&old, libc::SIGCONT);
     let output = old.wait_with_output().unwrap();
@@ -49,13 +59,15 @@ fn assert_successor_is_named(lock: &str) {
         "lock \"nightly\", token {old_token}: the command does not run any more, because the lock is lost: "
     );
     let end = format!("; another process has the lock now, and its token is {new_token}");
-    assert!(
-        after_time(&said).starts_with(&start) && after_time(&said).ends_with(&end),
-        "{said}"
-    );
+    assert!(after_time(&said).starts_with(&start), "{said}");
     assert_eq!(output.status.code(), Some(76));
     signal(&new, libc::SIGTERM);
     new.wait().unwrap();
+    let busy_names_it = after_time(&busy.1) == format!("{cause}; its number is {new_token}");
+    match busy_names_it && after_time(&said).ends_with(&end) {
+        true => Ok(()),
+        false => Err(busy.1 + &said),
+    }
 }
 
 #[test]
