@@ -12,6 +12,12 @@ pub struct Behaviour {
     pub awaits_long_requests: bool,
     /// With the marks in etcd, the kernel kills a `serve` that is paused past its lease.
     pub dies_when_paused: bool,
+    /// If the store is down or the gate stops, a client of Redis or MySQL sees a lost connection, and no error reply.
+    pub disconnects_in_outages: bool,
+    /// A stop waits for transactions and for the sessions of present holders, for nearly all of `shutdown_timeout`.
+    pub stops_patiently: bool,
+    /// With `active: all`, SQL work that names no resource goes on without etcd.
+    pub serves_unfenced_without_etcd: bool,
 }
 
 scalars! {
@@ -26,6 +32,9 @@ fn version(text: &str) -> Result<Behaviour, String> {
             is_latest: true,
             awaits_long_requests: true,
             dies_when_paused: true,
+            disconnects_in_outages: true,
+            stops_patiently: true,
+            serves_unfenced_without_etcd: true,
         }),
         other => Err(format!("version {other:?} is not known; it must be 1 or 2")),
     }
