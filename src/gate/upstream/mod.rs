@@ -20,6 +20,7 @@ mod pool;
 mod probe;
 mod route;
 mod silence;
+mod slots;
 mod writable;
 
 use std::future::poll_fn;
@@ -32,10 +33,11 @@ pub(crate) use self::address::{Lookout, Visit};
 pub(crate) use self::asking::{Member, PollError, PollTimes, Polled, keep_asking};
 pub use self::connect::connect;
 pub(crate) use self::guide::{Finding, Following, Guide, Search};
-pub use self::pool::{NoConn, Pool, Slot, Slots, Use, limit_connections};
+pub use self::pool::{NoConn, Pool};
 pub use self::probe::{Amiss, probe};
 use self::route::Registration;
 pub(crate) use self::route::{Route, Whereabouts};
+pub use self::slots::{Slot, Slots, Use, limit_connections};
 pub(crate) use self::writable::{Role, Timeline, search_writable};
 // The name that the first release had for it.
 use self::silence::SilenceWatch;
