@@ -16,6 +16,7 @@ mod asking;
 mod connect;
 pub(crate) mod demand;
 mod guide;
+mod idle;
 mod pool;
 mod probe;
 mod route;
@@ -37,6 +38,7 @@ pub use self::pool::{NoConn, Pool};
 pub use self::probe::{Amiss, probe};
 use self::route::Registration;
 pub(crate) use self::route::{Route, Whereabouts};
+pub(crate) use self::slots::Priority;
 pub use self::slots::{Slot, Slots, Use, limit_connections};
 pub(crate) use self::writable::{Role, Timeline, search_writable};
 // The name that the first release had for it.

@@ -8,9 +8,10 @@ use std::time::{Duration, Instant};
 use super::address::{at_address, name_in};
 use super::connect::{connect, is_fixed};
 use super::demand::Demand;
+use super::idle::{Idle, IdleConns};
 use super::route::{Registration, Route, Whereabouts};
 use super::silence::SilenceWatch;
-use super::slots::{Idle, Slot, Slots, Use};
+use super::slots::{Priority, Slot, Slots, Use};
 use super::{AGE_MAX, Conn};
 use crate::base::Buf;
 use crate::config::{Listener, Upstream};
@@ -97,9 +98,17 @@ impl Pool {
     /// The connection that was used last, if one for this use is idle and still good.
     #[must_use]
     pub fn take(&self, what: Use) -> Option<Conn> {
+        self.take_for(match what {
+            Use::FencedWrite => Priority::FencedWrite,
+            Use::Other => Priority::Other,
+        })
+    }
+
+    /// As [`Pool::take`]. A holder first gets the connections of [`Pool::keep_for`].
+    pub(crate) fn take_for(&self, priority: Priority) -> Option<Conn> {
+        let may_be_reserved = self.slots.lends_reserve_to(priority);
         let mut idle = self.idle.lock();
-        while let Some(at) = idle.iter().rposition(|conn| what.fits(conn)) {
-            let mut conn = idle.remove(at);
+        while let Some(mut conn) = idle.pop_newest(may_be_reserved) {
             if conn.is_fresh(IDLE_MAX) {
                 conn.sent = 0;
                 return Some(conn);
@@ -215,21 +224,28 @@ impl Pool {
         self.slots.announce_idle();
     }
 
+    /// As [`Pool::put`]. If a holder has used the connection, it is kept for holders.
+    #[inline]
+    pub(crate) fn keep_for(&self, priority: Priority, mut conn: Conn, now: Instant) {
+        conn.slot.reserve_for(priority);
+        self.put(conn, now);
+    }
+
     /// Closes the connections that have been idle for too long.
     pub fn sweep(&self) {
         let is_old = |conn: &mut Conn| conn.idle_since.elapsed() > IDLE_MAX;
-        let old: Vec<Conn> = self.idle.lock().extract_if(.., is_old).collect();
+        let old = self.idle.lock().remove_if(is_old);
         old.into_iter().for_each(Conn::close);
     }
 
     /// Resets all idle connections.
     pub fn reset(&self) {
-        self.idle.lock().clear();
+        *self.idle.lock() = IdleConns::default();
     }
 
     /// Closes all idle connections.
     pub fn close(&self) {
-        let idle = std::mem::take(&mut *self.idle.lock());
+        let idle = self.idle.lock().remove_if(|_| true);
         idle.into_iter().for_each(Conn::close);
     }
 }

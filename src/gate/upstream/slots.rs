@@ -3,6 +3,9 @@
 //! A part of each backend's connections is reserved for fenced writes, so that clients that read their
 //! answers slowly can't keep a holder from the store. There is also a limit for all backends together,
 //! because each connection is an open file.
+//!
+//! A holder's connection moves into the reserve when it becomes idle. Otherwise a burst of readers would take it, and
+//! the holder's new connection would wait in the backend's accept queue behind theirs.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
@@ -13,6 +16,7 @@ use tokio::sync::Notify;
 
 use super::Conn;
 use super::demand::Demand;
+use super::idle::Idle;
 use crate::config::Upstream;
 use crate::marks::keeper::Flight;
 use crate::observe::Pace;
@@ -41,11 +45,17 @@ impl Use {
             false => Use::Other,
         }
     }
+}
 
-    /// Whether it may have this connection.
-    pub(super) fn fits(self, conn: &Conn) -> bool {
-        self == Use::FencedWrite || !conn.slot.is_reserved
-    }
+/// A request's right to the idle connections of the reserve.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Priority {
+    /// See [`Use::FencedWrite`].
+    FencedWrite,
+    /// A read with the present token. It uses at most half of the reserve, so that slow reads can't shut writes out.
+    HolderRead,
+    /// It gets no reserved connection.
+    Other,
 }
 
 /// Counts the connections of all cores to one backend, and limits them.
@@ -53,7 +63,7 @@ impl Use {
 pub struct Slots {
     /// For every use.
     common: Share,
-    /// For fenced writes only.
+    /// For fenced writes, and for the idle connections of holders.
     reserved: Share,
     /// The idle connections of each core. One of them is closed where another core needs its slot.
     idle: Mutex<Vec<Weak<Idle>>>,
@@ -63,9 +73,6 @@ pub struct Slots {
     spare: OnceLock<Arc<Slots>>,
     pub(super) demand: Arc<Demand>,
 }
-
-/// One core's idle connections. The one that was used last is at the end.
-pub(super) type Idle = Mutex<Vec<Conn>>;
 
 /// A number of open connections, and its limit.
 #[derive(Debug)]
@@ -83,7 +90,10 @@ impl Share {
     }
 
     fn enter(&self) -> bool {
-        let open_max = self.open_max.load(Ordering::Relaxed);
+        self.enter_below(self.open_max.load(Ordering::Relaxed))
+    }
+
+    fn enter_below(&self, open_max: usize) -> bool {
         self.open
             .fetch_update(Ordering::AcqRel, Ordering::Acquire, |open| {
                 (open < open_max).then_some(open + 1)
@@ -192,7 +202,7 @@ impl Slots {
         loop {
             let Some(is_reserved) = self.enter(what) else {
                 // This frees its slot.
-                pop_idle(&self.idle, |conn| what.fits(conn))?.close();
+                pop_idle(&self.idle, what == Use::FencedWrite)?.close();
                 continue;
             };
             if ALL.enter() {
@@ -200,7 +210,7 @@ impl Slots {
                 return Some(Slot { slots, is_reserved });
             }
             self.leave(is_reserved);
-            pop_idle(&ALL_IDLE, |_| true)?.close();
+            pop_idle(&ALL_IDLE, true)?.close();
         }
     }
 
@@ -219,6 +229,25 @@ impl Slots {
         }
     }
 
+    /// Whether such a request may take an idle connection of the reserve now.
+    #[inline]
+    pub(super) fn lends_reserve_to(&self, priority: Priority) -> bool {
+        match priority {
+            Priority::FencedWrite => true,
+            Priority::HolderRead => self.reserved.open.load(Ordering::Relaxed) <= self.reserved_max(priority),
+            Priority::Other => false,
+        }
+    }
+
+    #[inline]
+    fn reserved_max(&self, priority: Priority) -> usize {
+        match priority {
+            Priority::FencedWrite => self.reserved.open_max.load(Ordering::Relaxed),
+            Priority::HolderRead => self.reserved.open_max.load(Ordering::Relaxed) / 2,
+            Priority::Other => 0,
+        }
+    }
+
     /// Tells the requests that wait for a slot that a connection has become idle.
     pub(super) fn announce_idle(&self) {
         if self.common.is_full() || ALL.is_full() {
@@ -233,16 +262,30 @@ fn reserved_of(open_max: usize) -> usize {
     open_max.div_ceil(RESERVED_ONE_IN).min(open_max - 1)
 }
 
-/// The oldest idle connection that fits.
-fn pop_idle(lists: &Mutex<Vec<Weak<Idle>>>, fits: impl Fn(&Conn) -> bool) -> Option<Conn> {
-    lists.lock().iter().filter_map(Weak::upgrade).find_map(|idle| {
-        let mut idle = idle.lock();
-        let at = idle.iter().position(&fits)?;
-        Some(idle.remove(at))
-    })
+/// An old idle connection. A reserved one is the last choice.
+fn pop_idle(lists: &Mutex<Vec<Weak<Idle>>>, may_be_reserved: bool) -> Option<Conn> {
+    let lists = lists.lock();
+    let oldest = |is_reserved| {
+        let mut lists = lists.iter().filter_map(Weak::upgrade);
+        lists.find_map(|idle| idle.lock().pop_oldest(is_reserved))
+    };
+    match oldest(false) {
+        None if may_be_reserved => oldest(true),
+        common => common,
+    }
 }
 
 impl Slot {
+    /// Moves into the reserve, if that has room for such a request. This frees a common place.
+    #[inline]
+    pub(super) fn reserve_for(&mut self, priority: Priority) {
+        let slots = &self.slots;
+        if !self.is_reserved && slots.reserved.enter_below(slots.reserved_max(priority)) {
+            slots.leave(false);
+            self.is_reserved = true;
+        }
+    }
+
     /// The connection counts here from now on, and its earlier place is free.
     pub(crate) fn give_to(self, conn: &mut Conn) {
         conn.slot = self;

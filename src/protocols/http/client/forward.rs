@@ -5,8 +5,9 @@ use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use super::{Client, Plan};
+use crate::decide::rules::verdict::Verdict;
 use crate::gate::admission;
-use crate::gate::upstream::{Conn, Use};
+use crate::gate::upstream::{Conn, Priority};
 use crate::marks::keeper::{Flight, Keeper, Work};
 use crate::protocols::http::answer::Answer;
 use crate::protocols::http::exchange::{Answered, CutWrite, Exchange, Failure, Remarks, RequestInfo};
@@ -62,7 +63,20 @@ impl<'a, S: ClientSide> Client<'a, S> {
         match self.space.own.take() {
             Some(mut own) => own.again().then_some(own),
             None if plan.facts.connection_auth => None,
-            None => self.core.pool.take(Use::of(flight)),
+            None => self.core.pool.take_for(self.priority(plan, flight)),
+        }
+    }
+
+    #[inline]
+    fn priority(&self, plan: &Plan<'a>, flight: &Flight<'_>) -> Priority {
+        let claims = &self.space.scratch.claims;
+        if flight.is_fenced_write() || plan.raised {
+            Priority::FencedWrite
+        } else if claims.verdict() == Verdict::Compare && claims.enforced().any(|claim| claim.token.is_some())
+        {
+            Priority::HolderRead
+        } else {
+            Priority::Other
         }
     }
 
@@ -99,6 +113,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
         let checks_redirects = self.gate.settings.checks_redirects(plan.facts.write, plan.rule);
         let about = RequestInfo {
             facts: plan.facts,
+            priority: self.priority(plan, &flight),
             names: &self.space.scratch,
             rule: plan.rule,
             origin: checks_redirects.then_some(&self.space.origin),

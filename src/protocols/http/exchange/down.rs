@@ -266,7 +266,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             conn.rest(now);
             self.conn = Some(conn);
         } else {
-            self.core.pool.put(conn, now);
+            self.core.pool.keep_for(self.about.priority, conn, now);
         }
     }
 

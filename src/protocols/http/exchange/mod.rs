@@ -28,7 +28,7 @@ use super::{Core, Gate};
 use crate::base::{Buf, Reason};
 use crate::decide::rules::{Rule, Scratch};
 use crate::gate::admission::{Refusal, asks_of};
-use crate::gate::upstream::Conn;
+use crate::gate::upstream::{Conn, Priority};
 use crate::marks::keeper::{Cut, Flight, LapseWaiter, Lost, Watch};
 use crate::net::{Alarm, SlowReader};
 use crate::observe::CutReason;
@@ -71,6 +71,8 @@ pub(super) struct Remarks {
 pub struct RequestInfo<'a> {
     /// The facts of its head.
     pub facts: Facts,
+    /// Decides whether its connection is kept for holders afterwards.
+    pub(crate) priority: Priority,
     /// The names of its resources, for events.
     pub names: &'a Scratch,
     /// The rule that takes it.
