@@ -11,6 +11,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
+use super::recheck::Recheck;
 use super::sessions::StricterRules;
 use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, LoginFailure, Protocol, Siblings, entry};
 use crate::base::Idle;
@@ -19,7 +20,7 @@ use crate::decide::proof::{self, Case};
 use crate::decide::rules::{Former, Mode, Renaming, RuleTerms, Rules, take_over_all};
 use crate::gate::upstream::{Amiss, Finding};
 use crate::net::Watched;
-use crate::observe::Decisions;
+use crate::observe::{Decisions, UpstreamLevels};
 
 /// A listener's settings, of any protocol.
 pub trait Settings: Debug + Send + Sync {
@@ -140,6 +141,11 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     /// What the gate knows about the roles of its servers. `None` if it doesn't ask them.
     #[doc(hidden)]
     fn finding(&self) -> Option<Finding> {
+        None
+    }
+    /// The state of its connections to the backend, for the metrics.
+    #[doc(hidden)]
+    fn upstream_levels(&self) -> Option<UpstreamLevels> {
         None
     }
     /// Drops what all gates know about older and newer primaries. It blocks the thread. `None` if the listener has a
@@ -296,6 +302,7 @@ impl<P: Protocol> AnyGate for Gate<P> {
         Box::new(CorePart {
             current_gate: CurrentGate::new(self),
             replaced: Mutex::default(),
+            recheck: Recheck::default(),
         })
     }
 
@@ -318,6 +325,10 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn finding(&self) -> Option<Finding> {
         self.following.as_ref()?.finding()
+    }
+
+    fn upstream_levels(&self) -> Option<UpstreamLevels> {
+        Some(self.slots.levels())
     }
 
     fn forget_primary(&self) -> Option<Result<(), String>> {
@@ -374,6 +385,7 @@ struct CorePart<P: Protocol> {
     current_gate: CurrentGate<P>,
     /// Requests that began under an earlier gate give their connections back to it.
     replaced: Mutex<Vec<Weak<GateOnCore<P>>>>,
+    recheck: Recheck,
 }
 
 impl<P: Protocol> CorePart<P> {
@@ -416,6 +428,7 @@ impl<P: Protocol> Part for CorePart<P> {
 
     fn sweep(&self) {
         self.each(P::sweep);
+        self.recheck.start_if_due(&self.current_gate.get().gate);
     }
 
     fn reset(&self) {

@@ -14,6 +14,7 @@ mod explain;
 mod login;
 mod origin;
 mod phase;
+mod recheck;
 pub(crate) mod report;
 mod sessions;
 mod siblings;
@@ -49,7 +50,7 @@ use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::{Mode, Rules, take_over_all};
 use crate::marks::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::Watched;
-use crate::observe::{Decisions, Metrics};
+use crate::observe::{Decisions, Metrics, UpstreamFailures};
 
 /// A configuration from whose listeners gates can be made.
 pub type Config = config::Config<Box<dyn Settings>>;
@@ -331,6 +332,11 @@ impl<P: Protocol> Gate<P> {
     #[must_use]
     pub fn decisions(&self, rule: Option<usize>) -> &Decisions {
         &self.decisions[rule.unwrap_or(self.decisions.len() - 1)]
+    }
+
+    /// For the failures of the store that end in no refusal. [`Decisions::count_refused`] counts the others.
+    pub(crate) fn upstream_failures(&self) -> &UpstreamFailures {
+        &self.decisions(None).upstream_failures
     }
 
     /// The store has worked on so many fenced writes for this time, and could not give proof for them.

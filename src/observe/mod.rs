@@ -18,6 +18,7 @@ pub mod record;
 mod refusals;
 pub(crate) mod statement;
 mod tls;
+mod upstream_health;
 mod upstreams;
 mod warnings;
 
@@ -46,6 +47,8 @@ pub use self::progress::Progress;
 use self::recent::RecentActivity;
 use self::refusals::{Raises, Refusals};
 pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
+use self::upstream_health::UpstreamHealth;
+pub(crate) use self::upstream_health::{Occupancy, UpstreamFailures, UpstreamLevels};
 use self::upstreams::UpstreamMetrics;
 pub(crate) use self::warnings::{Uncompared, Warnings};
 use crate::base::Reason;
@@ -115,6 +118,8 @@ pub struct Decisions {
     unfenced_writes: RequestCounter,
     /// A listener uses only those of its last counters.
     pub(crate) warnings: Arc<Warnings>,
+    /// All rules of a listener share them.
+    pub(crate) upstream_failures: UpstreamFailures,
 }
 
 impl Decisions {
@@ -150,8 +155,9 @@ impl Decisions {
     /// Counts a request that is refused for this reason. With `observed` the rule only observes, and the
     /// request goes through.
     pub fn count_refused(&self, reason: Reason, observed: bool) {
-        if let Some(decision) = Decision::of(reason) {
-            self.count(decision);
+        match Decision::of(reason) {
+            Some(decision) => self.count(decision),
+            None => self.upstream_failures.count(reason),
         }
         if observed && reason == Reason::MissingToken {
             self.count_unfenced();
@@ -205,6 +211,7 @@ pub struct Metrics {
     /// Whether the lock services answer.
     pub locks: LockHealth,
     upstreams: UpstreamMetrics,
+    upstream_health: UpstreamHealth,
     /// The single events, for clients that listen.
     pub events: Events,
     /// The latest refusals and hand-overs.
@@ -315,6 +322,7 @@ impl Metrics {
             owner: OwnerMetrics::register(&mut registry),
             locks: LockHealth::register(&mut registry),
             upstreams: UpstreamMetrics::register(&mut registry),
+            upstream_health: UpstreamHealth::register(&mut registry),
             forgetting: ForgettingMetrics::register(&mut registry),
             findings: register(
                 &mut registry,
@@ -352,6 +360,7 @@ impl Metrics {
             .get_or_create_owned(std::array::from_ref(&listener));
         Decisions {
             warnings: Arc::new(Warnings::new(&listener.1, uncompared, slow)),
+            upstream_failures: self.upstream_health.failures(&listener.1),
             by_decision: DECISIONS.map(|(_, decision)| {
                 let decision = ("decision", decision.to_owned());
                 let labels = [listener.clone(), rule.clone(), mode.clone(), decision];

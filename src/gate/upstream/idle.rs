@@ -4,7 +4,7 @@ use parking_lot::Mutex;
 
 use super::Conn;
 
-/// Other cores lock it only to close a connection whose slot they need.
+/// Other threads lock it only to count the connections, or to close one whose slot they need.
 pub(super) type Idle = Mutex<IdleConns>;
 
 /// In each stack, the connection that was used last is at the end.

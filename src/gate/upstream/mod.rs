@@ -19,6 +19,7 @@ mod guide;
 mod idle;
 mod pool;
 mod probe;
+mod reachability;
 mod route;
 mod silence;
 mod slots;

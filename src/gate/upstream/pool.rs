@@ -124,10 +124,12 @@ impl Pool {
     /// [`NoConn`]; nothing was sent.
     pub async fn connect(&self, what: Use, patience: Duration) -> Result<Conn, NoConn> {
         let slot = self.slots.take(what, patience).await.ok_or(NoConn::Full)?;
-        let (stream, registration) = match &self.route {
-            Some(route) => Box::pin(self.connect_along(route)).await?,
-            None => (connect(&self.upstream).await?, None),
+        let connected = match &self.route {
+            Some(route) => Box::pin(self.connect_along(route)).await,
+            None => connect(&self.upstream).await.map(|stream| (stream, None)),
         };
+        let (stream, registration) = connected.inspect_err(|_| self.slots.reachability.note_failure())?;
+        self.slots.reachability.note_success();
         let now = Instant::now();
         let patience = super::patience(self.upstream.settle_after);
         let conn = Conn {

@@ -17,9 +17,10 @@ use tokio::sync::Notify;
 use super::Conn;
 use super::demand::Demand;
 use super::idle::Idle;
+use super::reachability::Reachability;
 use crate::config::Upstream;
 use crate::marks::keeper::Flight;
-use crate::observe::Pace;
+use crate::observe::{Occupancy, Pace, UpstreamLevels};
 
 /// One connection of so many is reserved for fenced writes.
 const RESERVED_ONE_IN: usize = 8;
@@ -69,6 +70,7 @@ pub struct Slots {
     idle: Mutex<Vec<Weak<Idle>>>,
     /// Limits the log lines that say that the backend can't be connected.
     pub(super) unreachable: Pace,
+    pub(crate) reachability: Reachability,
     /// Counts the spare connections.
     spare: OnceLock<Arc<Slots>>,
     pub(super) demand: Arc<Demand>,
@@ -104,6 +106,14 @@ impl Share {
     /// Gives whether it was full.
     fn leave(&self) -> bool {
         self.open.fetch_sub(1, Ordering::AcqRel) >= self.open_max.load(Ordering::Relaxed)
+    }
+
+    fn occupancy(&self, idle: usize) -> Occupancy {
+        Occupancy {
+            // An idle connection may have been closed since it was counted.
+            in_use: self.open.load(Ordering::Relaxed).saturating_sub(idle),
+            max: self.open_max.load(Ordering::Relaxed),
+        }
     }
 
     fn is_full(&self) -> bool {
@@ -158,9 +168,27 @@ impl Slots {
             reserved: Share::new(reserved),
             idle: Mutex::default(),
             unreachable: Pace::new(),
+            reachability: Reachability::default(),
             spare: OnceLock::new(),
             demand: Arc::default(),
         })
+    }
+
+    /// The values for the metrics.
+    pub(crate) fn levels(&self) -> UpstreamLevels {
+        let mut idle_common = 0;
+        let mut idle_reserved = 0;
+        for idle in self.idle.lock().iter().filter_map(Weak::upgrade) {
+            let idle = idle.lock();
+            idle_common += idle.common.len();
+            idle_reserved += idle.reserved.len();
+        }
+        UpstreamLevels {
+            is_reachable: self.reachability.is_reachable(),
+            common: self.common.occupancy(idle_common),
+            reserved: self.reserved.occupancy(idle_reserved),
+            files_max: ALL.open_max.load(Ordering::Relaxed),
+        }
     }
 
     /// A list for one core's idle connections, in which the other cores can close one.

@@ -17,7 +17,7 @@ use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::{Rule, Scratch};
 use crate::gate::LoginFailure;
 use crate::gate::admission::{self, Refusal, asks_of};
-use crate::observe::{CutReason, Decision, events};
+use crate::observe::{CutReason, events};
 
 /// A request that is refused, and what is known of it.
 pub(super) struct RefusedRequest<'a> {
@@ -112,9 +112,8 @@ impl<'a, S: ClientSide> Client<'a, S> {
             rule,
         } = refused;
         let gate = self.gate;
-        if let Some(decision) = Decision::of(answer.refusal.reason) {
-            gate.decisions(rule.map(|rule| rule.index)).count(decision);
-        }
+        gate.decisions(rule.map(|rule| rule.index))
+            .count_refused(answer.refusal.reason, false);
         answer.conditional = facts.is_some_and(|facts| facts.conditional);
         let whole = facts.filter(|facts| self.side.skip(facts, gate));
         let id = (gate.settings.keys.errors == Errors::S3).then(request_id);

@@ -183,6 +183,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             self.end_request();
         }
         self.keep_client &= !self.gate.phase.is_draining();
+        // With 501, a healthy store says that it lacks a feature.
+        if head.status >= 500 && head.status != 501 {
+            self.gate.upstream_failures().count_server_error();
+        }
         let in_doubt_statuses = &self.gate.settings.keys.upstream.in_doubt_statuses;
         let doubtful = in_doubt_statuses.contains(&head.status);
         if self.withhold_redirect(head, doubtful) && self.flight.is_none() {

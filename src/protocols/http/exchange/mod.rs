@@ -338,6 +338,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         if is_silent && !self.client_gone || self.instead.is_some() {
             return Failure::Refused(answer);
         }
+        self.gate.upstream_failures().count(answer.refusal.reason);
         if !self.client_gone {
             self.cut_reason = Some(match answer.refusal.reason {
                 Reason::UpstreamTimeout => CutReason::AnswerPaused,
