@@ -68,6 +68,11 @@ pub(super) fn set_gauges(admin: &Admin) {
         .iter()
         .map(|(name, finding)| (&**name, finding.state, finding.trouble.is_some()));
     admin.metrics.set_upstreams(all);
+    let gates = admin.gates.load();
+    let levels = gates
+        .iter()
+        .filter_map(|(listener, gate)| Some((&*listener.name, gate.upstream_levels()?)));
+    admin.metrics.set_upstream_levels(levels);
 }
 
 /// The members of an event.
