@@ -420,6 +420,7 @@ impl<'a, 'k> Session<'a, 'k> {
             Stop::Cut(_) => Reason::StaleToken,
             Stop::Broken(reason, _) => *reason,
         };
+        self.subject.gate.upstream_failures().count(reason);
         if let Some(flight) = self.flight.take() {
             self.subject.lose(flight, reason.as_str());
         }

@@ -88,6 +88,7 @@ impl<'a> Relay<'a> {
             End::Order | End::Replaced => self.client.stream.close(),
             End::Gone => self.client.stream.reset(),
             End::Lost(reason) => {
+                self.env.gate.upstream_failures().count(reason);
                 paced!(
                     info,
                     listener = self.env.listener(),
