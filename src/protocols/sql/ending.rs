@@ -54,6 +54,8 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
     let is_broken = refusal
         .as_ref()
         .is_some_and(|refusal| refusal.reason == Reason::UpstreamUnreachable);
+    // A healthy server closes idle sessions too, so that is no failure of the store.
+    let was_closed_idle = is_broken && conversation.activity() != Activity::Working;
     let mut drain = Drain {
         server,
         conversation,
@@ -110,7 +112,11 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
     let Some(refusal) = refusal else {
         return client.stream.close();
     };
-    let (mut reason, mut text) = (refusal.reason, holder.refuse(&refusal));
+    let mut reason = refusal.reason;
+    let mut text = match was_closed_idle {
+        true => holder.refuse_uncounted(&refusal),
+        false => holder.refuse(&refusal),
+    };
     // A refusal would tell the client that its statements without an answer had no effect.
     if last.is_incomplete && !matches!(reason, Reason::UpstreamFailed | Reason::UpstreamTimeout) {
         let cause = text.trim_start_matches("fencegate: ");

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout_at};
 use self::record::FirstRecord;
 pub(super) use self::record::Record;
 use super::identity::{ProofState, Remote};
-use super::link::{ClientLink, End};
+use super::link::{ClientLink, End, read_server};
 use super::{Database, Dialect, Settings};
 use crate::base::{Buf, ClientCert, Reason};
 use crate::decide::fence::Claim;
@@ -153,6 +153,14 @@ impl<'k, D: Dialect> Holder<'k, D> {
     pub async fn in_time<T>(&self, step: impl Future<Output = Result<T, End>>) -> Result<T, End> {
         let late = |_| End::new(Reason::BadRequest, "the login did not end within login_timeout");
         timeout_at(self.login_deadline, step).await.map_err(late)?
+    }
+
+    /// Waits for the first byte of the server's answer. If the login's time ends here, the store has failed.
+    pub(super) async fn await_server(&self, server: &mut Conn) -> Result<(), End> {
+        let answer = self
+            .in_time(async { Ok(read_server(server, 1).await.map(drop)) })
+            .await;
+        answer.inspect_err(|_late| self.gate().upstream_failures().count(Reason::UpstreamTimeout))?
     }
 
     /// Gives the session another `login_timeout`, for a new login.
@@ -414,6 +422,11 @@ impl<'k, D: Dialect> Holder<'k, D> {
     /// Counts and logs a refusal. Returns its text for the client.
     pub fn refuse(&self, refusal: &Refusal) -> String {
         self.decisions().count_refused(refusal.reason, false);
+        self.refuse_uncounted(refusal)
+    }
+
+    /// The same without the count.
+    pub(super) fn refuse_uncounted(&self, refusal: &Refusal) -> String {
         self.tell(refusal, false);
         text_for_client(refusal)
     }

@@ -50,6 +50,7 @@ async fn greet(
     let listener = &holder.gate().listener;
     // The server speaks first, so the gate connects before it knows whether the client is a holder.
     let mut server = room::connect_for_anyone(holder).await?;
+    holder.await_server(&mut server).await?;
     let payload = packets.read_server(&mut server).await?;
     if payload.first() == Some(&ERR) {
         return packets.send_client(client, &payload).await.and(Err(End::Over));

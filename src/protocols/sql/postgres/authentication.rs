@@ -10,7 +10,7 @@ use crate::gate::Gate;
 use crate::gate::upstream::Conn;
 use crate::protocols::sql::{ClientLink, Database, End, read_server, send_server};
 use crate::wire::Malformed;
-use crate::wire::postgres::{HEADER, PostgresConversation, Startup, header, message};
+use crate::wire::postgres::{HEADER, PostgresConversation, header, message};
 
 /// One password check.
 pub struct Authentication<'a> {
@@ -25,12 +25,7 @@ impl<'a> Authentication<'a> {
     }
 
     /// Relays everything before the first ReadyForQuery, and returns the session's key for cancelling.
-    pub async fn run(
-        mut self,
-        startup: &Startup,
-        conversation: &mut PostgresConversation,
-    ) -> Result<Option<Vec<u8>>, End> {
-        send_server(self.server, &startup.to_bytes()).await?;
+    pub async fn run(mut self, conversation: &mut PostgresConversation) -> Result<Option<Vec<u8>>, End> {
         let (mut key, mut is_asked, mut unsent) = (None, false, Vec::new());
         let mut lacks_password = self.gate.settings.options.upstream.require_password;
         loop {

@@ -145,10 +145,10 @@ async fn open(
         (holder.is_read_only, conversation) = (true, PostgresConversation::read_only());
     }
     let mut server = holder.in_time(connect(holder)).await?;
+    send_server(&mut server, &startup.to_bytes()).await?;
+    holder.await_server(&mut server).await?;
     let authentication = Authentication::new(holder.gate(), client, &mut server);
-    let key = holder
-        .in_time(authentication.run(&startup, &mut conversation))
-        .await?;
+    let key = holder.in_time(authentication.run(&mut conversation)).await?;
     let pid = pid(key.as_deref(), &startup);
     if holder.asks(QUESTION_OPTION, PROOF) {
         let line = &mut Borrowed::at_login(&mut server, pid.unwrap_or_default());
@@ -221,6 +221,7 @@ async fn connect(holder: &Holder<'_, Postgres>) -> Result<Conn, End> {
         return Ok(server);
     };
     send_server(&mut server, &SSL_REQUEST).await?;
+    holder.await_server(&mut server).await?;
     if read_server(&mut server, 1).await? != b"S" {
         return Err(End::unreachable(
             "upstream.tls is set, and the server does not offer TLS",
