@@ -21,7 +21,7 @@ macro_rules! for_both {
 
 mod cancel_requests;
 mod client;
-mod database;
+pub mod database;
 mod failover;
 mod full_gate;
 mod late_writes;
