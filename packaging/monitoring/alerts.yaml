@@ -66,6 +66,48 @@ groups:
           summary: "Requests to {{ $labels.listener }} keep getting 503."
           description: "Older writes don't settle, marks can't be saved, or the gate is overloaded. The log has the reason."
 
+      - alert: FencegateStoreUnreachable
+        expr: fencegate_upstream_reachable == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} can't connect to the store of {{ $labels.listener }}."
+          description: "Look at the store and at the network. The log has the error."
+
+      # The second part finds a rare client, such as a cron job, that fails twice within about an hour.
+      - alert: FencegateStoreFailing
+        expr: |-
+          (
+            sum without (reason) (rate(fencegate_upstream_failures_total[2m]))
+            > 0.05 * sum without (rule, mode, decision) (rate(fencegate_requests_total[2m]))
+          ) or (
+            sum without (reason) (rate(fencegate_upstream_failures_total[10m]))
+            > 0.05 * sum without (rule, mode, decision) (rate(fencegate_requests_total[10m]))
+            and sum without (reason) (rate(fencegate_upstream_failures_total[1h] offset 10m))
+            > 0.05 * sum without (rule, mode, decision) (rate(fencegate_requests_total[1h] offset 10m))
+          )
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Over 5% of the requests to {{ $labels.listener }} fail at the store."
+          description: "The store loses connections, answers too late, or reports errors. Look at its log."
+
+      - alert: FencegateConnectionsNearLimit
+        expr: avg_over_time(fencegate_upstream_connections{share="common"}[2m]) / fencegate_upstream_connections_max >= 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.listener }} uses 90% of the connections that are open to every client."
+          description: "At the limit, clients wait and are refused. Look for a slow store or large pools, or raise max_connections."
+
+      - alert: FencegateOpenFilesNearLimit
+        expr: sum without (listener, share) (avg_over_time(fencegate_upstream_connections[2m])) / fencegate_upstream_files_max >= 0.9
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses 90% of the open files that it has for its stores."
+          description: "At the limit, clients wait. Raise the hard limit of open files, and restart the gate."
+
       - alert: FencegateWritesInDoubt
         expr: fencegate_in_doubt_writes > 0
         for: 5m

@@ -27,3 +27,4 @@ mod service;
 mod spellings;
 mod stale_holder;
 mod statements;
+mod store_health;

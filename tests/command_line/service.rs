@@ -9,6 +9,7 @@ use fencegate::observe::{Levels, Metrics, Side, TextFormat};
 use regex::Regex;
 use serde_json::{Value, json};
 
+use super::store_health;
 use crate::harness::backends::installed;
 use crate::harness::gate::{PATIENCE, Setup, program, put, start_with, wait_until};
 use crate::harness::pages;
@@ -99,7 +100,8 @@ fn the_metrics_of_the_alerts_and_the_board_exist() {
         owner: true,
         dropped_lines: 0,
     };
-    let text = metrics.text(levels, TextFormat::Prometheus);
+    let (_stub, gate) = start_with(Setup::default());
+    let text = metrics.text(levels, TextFormat::Prometheus) + &store_health::metrics(&gate);
     let known: Vec<&str> = text.split([' ', '\n', '{', '}', ',']).collect();
     let used = monitoring("alerts.yaml") + &monitoring("grafana.json").replace('\\', "");
     for name in Regex::new(r#"fencegate_\w+|\w+="\w+""#).unwrap().find_iter(&used) {
