@@ -13,6 +13,7 @@ mod late_writes;
 mod living_sessions;
 mod lock_names;
 mod orders;
+mod outages;
 mod paused_gate;
 mod pipelines;
 mod plain;

@@ -30,7 +30,7 @@ fn with_timeout(pop: &str, ms: u32) -> String {
         .replace(" MS ", &format!(" {ms} "))
 }
 
-fn wait_for_blocked(server: &Server, count: u8) {
+pub(super) fn wait_for_blocked(server: &Server, count: u8) {
     until(|| {
         server
             .client()

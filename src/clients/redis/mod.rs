@@ -97,3 +97,7 @@ impl Decoder {
 
 /// The variable from which `redis-cli` takes its password.
 pub(crate) const PASSWORD: &str = "REDISCLI_AUTH";
+
+/// After `FENCE REPORT OUTAGES`, a gate sends this push before it disconnects the client in an outage. The refusal follows
+/// as an error. It stands for all commands that have no reply: the server has run none of them.
+pub(crate) const OUTAGE_PUSH: &str = ">2\r\n$16\r\nfencegate-outage\r\n";

@@ -15,12 +15,13 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 
+use super::error_reply::ErrorReply;
 use super::keys::Keys;
 use super::link::OwnUser;
 use super::run::{INFO, run_id};
 use super::tables;
 use super::{Settings, User};
-use crate::base::Buf;
+use crate::base::{Buf, Reason};
 use crate::clients::redis::Decoder;
 use crate::config::Listener;
 use crate::decide::rules::redis::{Table, Touched};
@@ -101,6 +102,22 @@ pub enum ControlError {
 }
 
 impl ControlError {
+    /// The refusal of a command that needed the answer.
+    pub(super) fn refusal(&self) -> ErrorReply {
+        let is_misconfigured = match self {
+            ControlError::NoServer { .. } => true,
+            ControlError::Refused { text, .. } => lacks_rights(text.as_bytes()),
+            ControlError::NoConn(_)
+            | ControlError::Late(_)
+            | ControlError::Broken(_)
+            | ControlError::OtherServer => false,
+        };
+        ErrorReply {
+            is_misconfigured,
+            ..ErrorReply::new(Reason::UpstreamUnreachable, self.to_string())
+        }
+    }
+
     /// The same for people who configure the gate. `secured`: the gate speaks TLS to the server.
     pub fn into_amiss(self, secured: bool) -> Amiss {
         let advice = match self {
@@ -437,15 +454,18 @@ fn refused(what: &'static str, answer: &Value) -> ControlError {
     let Value::Error(text) = answer else {
         return ControlError::NoServer { what };
     };
-    let lacks_rights = [&b"NOAUTH"[..], b"NOPERM", b"WRONGPASS"]
-        .iter()
-        .any(|word| text.starts_with(word));
     ControlError::Refused {
         what,
         text: String::from_utf8_lossy(text).chars().take(200).collect(),
-        advice: match lacks_rights {
+        advice: match lacks_rights(text) {
             true => "; give upstream a username and a password_file of a user who may run this command",
             false => "",
         },
     }
+}
+
+/// Reads the code of the server's error.
+fn lacks_rights(error: &[u8]) -> bool {
+    let codes = [&b"NOAUTH"[..], b"NOPERM", b"WRONGPASS"];
+    codes.iter().any(|code| error.starts_with(code))
 }

@@ -23,6 +23,8 @@ pub struct ErrorReply {
     pub key: Option<Box<str>>,
     /// The command would have changed the refusal's resource.
     pub write: bool,
+    /// The server runs, but the gate's settings don't fit it. No retry helps, so this is no outage.
+    pub is_misconfigured: bool,
 }
 
 /// Longer names are cut in the answer. The log has them whole.
@@ -44,6 +46,7 @@ impl ErrorReply {
             command: None,
             key: None,
             write: false,
+            is_misconfigured: false,
         }
     }
 

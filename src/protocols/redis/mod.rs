@@ -110,11 +110,16 @@ impl Protocol for Redis {
         // ownership.
         let keeper = gate.current_keeper.get();
         let mut connection = Connection::new(stream);
+        let mut closing = pin!(gate.phase.closing());
         loop {
             let serving = current_gate.get();
             // One poll makes a reload wake this task, so that an idle client's login is checked again too.
             let mut replacing = pin!(serving.replacing());
             let _not_yet = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;
+            if serving.gate.listener.behaviour.disconnects_in_outages {
+                // The same for a stop: see `Env::rest`.
+                let _not_yet = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
+            }
             let env = Env {
                 current_gate: &current_gate,
                 serving: &serving,

@@ -131,7 +131,7 @@ pub(super) async fn admit_again(relay: &mut Relay<'_>) -> Result<(), End> {
         let settle_after = relay.env.gate.listener.upstream.settle_after;
         match request.wait(relay, Occasion::Again).await? {
             Some(Ok(again)) => relay.pending.renew_next(again.flight.settles_after(settle_after)),
-            Some(Err(error)) => relay.refuse_next(relay.env.refuse(&error, &relay.profile)),
+            Some(Err(error)) => relay.refuse_unsent(&error),
             None => relay.refuse_next(Vec::new()),
         }
     }

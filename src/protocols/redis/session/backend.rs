@@ -8,11 +8,9 @@ use super::decision::NotSent;
 use super::record::Record;
 use super::relay::Relay;
 use super::room::connect;
-use crate::base::Reason;
 use crate::decide::rules::redis::{Table, Touched};
 use crate::observe::paced;
 use crate::protocols::redis::control::ControlError;
-use crate::protocols::redis::error_reply::ErrorReply;
 use crate::protocols::redis::keys::Keys;
 
 /// Opens the connection that belongs to this client, unless it is open.
@@ -120,6 +118,6 @@ async fn ask_control<T>(
     relay.meanwhile(question).await?.map_err(|error| {
         let listener = relay.env.listener();
         paced!(warn, listener, %error, "the backend can't be asked about its commands");
-        ErrorReply::new(Reason::UpstreamUnreachable, error.to_string()).into()
+        error.refusal().into()
     })
 }

@@ -24,6 +24,10 @@ pub(super) async fn take_commands(relay: &mut Relay<'_>, judge: &mut Judge) -> R
     let mut moved = !relay.is_ending && relay.client.read();
     while may_take(relay) {
         let took = match relay.client.input.progress {
+            Progress::Commands if relay.is_stopped() => {
+                relay.is_ending = true;
+                true
+            }
             Progress::Commands => {
                 FastPath::default().take(relay, judge) || take_command(relay, judge).await?
             }

@@ -140,7 +140,10 @@ async fn decide_exec<'a>(relay: &mut Relay<'a>, judge: &mut Judge, behind: &[u8]
                     return Ok(Decision::Send(ReplyKind::Exec, flight, resources));
                 }
                 Err(NotSent::End(end)) => return Err(end.into()),
-                Err(NotSent::Refused(error)) => relay.env.refuse(&error.for_command("exec"), &relay.profile),
+                Err(NotSent::Refused(error)) => match relay.error_for(&error.for_command("exec")) {
+                    Some(answer) => answer,
+                    None => return Ok(Decision::Done),
+                },
                 // These come only from a client without the server's password.
                 Err(NotSent::Error(_) | NotSent::NeedsMore | NotSent::AwaitsAuth) => {
                     b"-NOAUTH Authentication required.\r\n".to_vec()

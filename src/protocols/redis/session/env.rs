@@ -42,6 +42,19 @@ impl<'a> Env<'a> {
         &self.gate.listener.name
     }
 
+    #[inline]
+    pub fn disconnects_in_outages(&self) -> bool {
+        self.gate.listener.behaviour.disconnects_in_outages
+    }
+
+    /// Lets a stop end the task of this idle connection, unless the session has to deliver its last replies then.
+    #[inline]
+    pub fn rest(&self) {
+        if !self.disconnects_in_outages() {
+            self.idle.rest();
+        }
+    }
+
     /// Whether there is a new configuration for this connection.
     #[inline]
     pub fn is_replaced(&self) -> bool {

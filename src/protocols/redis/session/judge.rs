@@ -147,7 +147,8 @@ impl Judge {
         relay.open.set_loose(may_block && relay.last.writes_without_token);
         let may_be_ended =
             flight.is_fenced_write() || relay.last.writes_without_token || relay.last.writes_by_lock;
-        if may_block && may_be_ended {
+        let ends_in_a_stop = write && relay.env.disconnects_in_outages();
+        if may_block && (may_be_ended || ends_in_a_stop) {
             ask_for_client_id(relay);
         }
         Ok(Decision::Send(kind, flight, resources))

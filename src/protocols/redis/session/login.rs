@@ -38,7 +38,7 @@ pub(super) async fn log_in(relay: &mut Relay<'_>, conn: &mut Conn) -> Result<(),
     if let Err(error) = answer.unwrap_or(Err(ControlError::Late(patience))) {
         let listener = &*gate.listener.name;
         paced!(warn, listener, %error, "the gate can't log in with upstream.credentials");
-        return Err(ErrorReply::new(Reason::UpstreamUnreachable, error.to_string()).into());
+        return Err(error.refusal().into());
     }
     relay.server.state.is_authenticated = Some(true);
     Ok(())

@@ -32,6 +32,10 @@ pub(super) async fn decide<'a>(
             push_fencing(relay, Fencing::Ok);
             "OK".into()
         }
+        [b"OUTAGES"] => {
+            relay.profile.wants_outages = true;
+            "OK".into()
+        }
         [b"WRITE", command, key] => {
             let mut report = report_on(relay, &String::from_utf8_lossy(command), key);
             report.servers.extend(

@@ -3,6 +3,7 @@
 //! While a command is decided, the caller owns its bytes ([`Input::next_command`]), because replies to
 //! earlier commands have to go on meanwhile.
 
+mod delivery;
 mod elements;
 mod late;
 mod profile;

@@ -19,6 +19,8 @@ pub struct Profile {
     pub is_holder: bool,
     /// It has sent `FENCE REPORT ON`, and all its writes since have had a fence.
     pub wants_fencing: bool,
+    /// It has sent `FENCE REPORT OUTAGES`.
+    pub wants_outages: bool,
     pub transaction: Option<Transaction>,
     /// `CLIENT REPLY OFF`.
     replies_off: bool,
@@ -88,6 +90,11 @@ impl Profile {
     #[inline]
     pub fn is_reader(&self) -> bool {
         self.login.as_ref().is_some_and(|login| login.client.is_read_only)
+    }
+
+    /// Our libraries send `FENCE ENFORCED`. Only a refusal tells them that the transaction has not run.
+    pub fn reads_refusals(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|open| open.needs_enforcing)
     }
 
     /// Whether the client wants the replies to all commands.
@@ -189,6 +196,7 @@ impl Transaction {
     pub fn take(&mut self) -> Option<Transaction> {
         let mut queued = std::mem::take(self);
         self.first_refusal = queued.first_refusal.take();
+        self.needs_enforcing = queued.needs_enforcing;
         self.aborted = true;
         (!queued.aborted).then_some(queued)
     }

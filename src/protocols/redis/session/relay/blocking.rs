@@ -63,16 +63,19 @@ impl<'a> Relay<'a> {
             }
             return self.resume_pop();
         }
-        let refuse = |reason, detail| self.env.refuse(&ErrorReply::new(reason, detail), &self.profile);
-        let answer = match cut {
+        let error = match cut {
             _ if reply.muted => return,
             // A refusal would say that the command had no effect.
-            _ if may_still_run => refuse(Reason::UpstreamFailed, MAY_STILL_RUN),
-            None if self.env.gate.phase.is_closed() => refuse(Reason::Draining, "the gate is being stopped"),
-            None => refuse(Reason::Draining, RULES_CHANGED),
-            Some(cut) => self.cut_answer(reply, cut),
+            _ if may_still_run => ErrorReply::new(Reason::UpstreamFailed, MAY_STILL_RUN),
+            None if self.env.gate.phase.is_closed() => {
+                ErrorReply::new(Reason::Draining, "the gate is being stopped")
+            }
+            None => ErrorReply::new(Reason::Draining, RULES_CHANGED),
+            Some(cut) => self.cut_error(reply, cut),
         };
-        self.client.reply(&answer);
+        if let Some(answer) = self.error_for(&error) {
+            self.client.reply(&answer);
+        }
     }
 
     /// Makes the pop the client's next command, or answers it as the server does after a timeout.

@@ -5,6 +5,7 @@ use super::Relay;
 use crate::base::Reason;
 use crate::gate::admission::Refusal;
 use crate::marks::keeper::Cut;
+use crate::protocols::redis::error_reply::ErrorReply;
 use crate::protocols::redis::session::pending::{PendingReply, ReplyKind};
 use crate::protocols::redis::session::resource::{asks, error_reply};
 
@@ -32,24 +33,37 @@ impl<'a> Relay<'a> {
         }
         // With TLS, the stale request may be a later one that stands in the same record.
         let stale = self.pending.first_stale().filter(|_| is_torn).unwrap_or(next);
-        let answer = self.cut_answer(stale, cut);
+        let error = self.cut_error(stale, cut);
         if is_torn {
             let is_stale = std::ptr::eq(stale, next);
+            let answer = self.error_for(&error);
             // The server waits for the rest of this request, so no more bytes may be sent on this connection.
             self.server.drop_requests();
             self.is_ending = true;
             if let Some(torn) = self.pending.drop_unsent()
                 && is_stale
+                && let Some(answer) = answer
             {
                 self.pending.push_own(answer, torn.muted);
             }
         } else {
-            self.refuse_next(answer);
+            self.refuse_unsent(&error);
         }
         self.give_own_answers();
     }
 
-    /// Refuses the next request, of which the server has got no byte.
+    /// Refuses the next request, of which the server has got no byte. In an outage, the later ones are dropped with it.
+    pub fn refuse_unsent(&mut self, error: &ErrorReply) {
+        match self.error_for(error) {
+            Some(answer) => self.refuse_next(answer),
+            None => {
+                self.server.drop_requests();
+                self.pending.drop_unsent();
+            }
+        }
+    }
+
+    /// Gives this answer to the next request, and to the rest of its transaction.
     pub fn refuse_next(&mut self, answer: Vec<u8>) {
         let is_of_transaction =
             |next: &PendingReply<'_>| next.in_transaction || matches!(next.kind, ReplyKind::Exec);
@@ -73,7 +87,7 @@ impl<'a> Relay<'a> {
         }
     }
 
-    pub(super) fn cut_answer(&self, reply: &PendingReply<'a>, cut: Cut) -> Vec<u8> {
+    pub(super) fn cut_error(&self, reply: &PendingReply<'a>, cut: Cut) -> ErrorReply {
         let asks = asks(&reply.resources);
         let refusal = match cut {
             Cut::Fenced { index } if reply.may_pass_after(cut) => Refusal::new(
@@ -83,7 +97,6 @@ impl<'a> Relay<'a> {
             .about(&asks, index),
             cut => Refusal::cut(cut, &asks, self.env.keeper),
         };
-        let error = error_reply(refusal, &reply.resources);
-        self.env.refuse(&error, &self.profile)
+        error_reply(refusal, &reply.resources)
     }
 }

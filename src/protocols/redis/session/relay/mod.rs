@@ -2,6 +2,7 @@
 
 mod blocking;
 mod cut;
+mod outage;
 mod replies;
 mod transaction;
 mod wait;
@@ -45,6 +46,8 @@ pub(super) struct Relay<'a> {
     reader: SlowReader,
     /// No more commands are taken. The connection ends once the client has got all its replies.
     pub is_ending: bool,
+    /// The refusal that the client doesn't get, because its connection ends instead.
+    outage: Option<Vec<u8>>,
 }
 
 impl<'a> Relay<'a> {
@@ -61,6 +64,7 @@ impl<'a> Relay<'a> {
             alarm: Alarm::default(),
             reader: SlowReader::default(),
             is_ending: false,
+            outage: None,
         }
     }
 
@@ -69,6 +73,8 @@ impl<'a> Relay<'a> {
         if end == End::Lost(Reason::UpstreamTimeout) {
             self.note_timeout();
         }
+        self.push_outage(end);
+        let patience = self.delivery_patience();
         let may_still_run = self.server.runs_until > Some(Instant::now());
         // The server's connection is closed before the flights end, so that no rest of a write is sent after
         // that.
@@ -83,7 +89,16 @@ impl<'a> Relay<'a> {
         if let Some(recorded) = recorded.filter(|_| !may_still_run) {
             recorded.ended();
         }
+        // A reload waits for open sessions, and this one has no more work at the server.
+        drop(self.open);
+        let delivers = self.env.disconnects_in_outages() && end != End::Gone;
+        if delivers {
+            self.client.deliver(patience).await;
+        }
         match end {
+            End::Order if delivers && self.env.gate.phase.is_closed() => {
+                self.client.dismiss(&mut self.alarm).await
+            }
             End::Order if self.is_ending => self.client.linger(&mut self.alarm).await,
             End::Order | End::Replaced => self.client.stream.close(),
             End::Gone => self.client.stream.reset(),
@@ -223,6 +238,10 @@ impl<'a> Relay<'a> {
 
     /// Answers the next command without the server. The answer keeps its place among the replies.
     pub fn answer(&mut self, answer: Vec<u8>) {
+        if self.outage.is_some() {
+            // The client would take it for the reply to an earlier command.
+            return;
+        }
         let muted = self.profile.mutes(&ReplyKind::Own(Vec::new()));
         self.pending.push_own(answer, muted);
         self.give_own_answers();
@@ -230,7 +249,9 @@ impl<'a> Relay<'a> {
 
     /// Refuses the next command. That aborts a transaction.
     pub fn refuse(&mut self, error: &ErrorReply) {
-        let answer = self.env.refuse(error, &self.profile);
+        let Some(answer) = self.error_for(error) else {
+            return;
+        };
         if let Some(transaction) = &mut self.profile.transaction {
             transaction.refuse(&answer);
         }

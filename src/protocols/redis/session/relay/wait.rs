@@ -37,7 +37,9 @@ impl Relay<'_> {
     pub async fn wait(&mut self) -> Result<(), End> {
         let gate = self.env.gate;
         let is_resting = self.is_resting();
-        if is_resting && gate.phase.is_closed() {
+        let disconnects = self.env.disconnects_in_outages();
+        let owes_nothing = is_resting || disconnects && self.only_listens();
+        if owes_nothing && gate.phase.is_closed() {
             return Err(End::Order);
         }
         let idle_until = self.env.idle_deadline().filter(|_| is_resting);
@@ -56,11 +58,11 @@ impl Relay<'_> {
         let mut closes =
             |cx: &mut Context<'_>| match reloaded.as_mut().as_pin_mut().map(|reloaded| reloaded.poll(cx)) {
                 Some(Poll::Ready(())) => Poll::Ready(()),
-                _ if is_blocked => closed.as_mut().poll(cx),
+                _ if is_blocked || disconnects && owes_nothing => closed.as_mut().poll(cx),
                 _ => Poll::Pending,
             };
         if is_resting {
-            self.env.idle.rest();
+            self.env.rest();
         }
         let wake_on = match self.waits_for_new_rules() {
             true => WakeOn::Nothing,
@@ -81,15 +83,21 @@ impl Relay<'_> {
             Woken::GoOn => Ok(()),
             Woken::Late => Err(End::Order),
             Woken::Ready(()) if !is_blocked || !gate.phase.is_closed() => Ok(()),
-            // The gate closes. No command is behind a blocked one, and an unfenced one is never in doubt.
-            Woken::Ready(()) if !self.pending.first().is_some_and(|first| first.is_fenced_write()) => {
-                Err(End::Order)
-            }
+            // The gate closes. No command is behind a blocked one.
+            Woken::Ready(()) if !self.unblocks_in_a_stop() => Err(End::Order),
             Woken::Ready(()) => {
                 self.pending.unblock();
                 Ok(())
             }
         }
+    }
+
+    /// Whether a stop needs the reply to the blocked command. Without it, a fenced write would be in doubt, and any pop
+    /// could lose the element that the server has just given it.
+    fn unblocks_in_a_stop(&self) -> bool {
+        let has_id = matches!(self.server.state.client_id, Some(Some(_)));
+        has_id && self.env.disconnects_in_outages()
+            || self.pending.first().is_some_and(|first| first.is_fenced_write())
     }
 
     /// Ready when a resting client has been idle for too long. `until` is its deadline if it reads no earlier replies.
