@@ -120,6 +120,7 @@ impl From<NoReply> for ClientError {
     fn from(error: NoReply) -> ClientError {
         match error {
             NoReply::Io(error) => error.into(),
+            NoReply::Closed => ClientError::InDoubt(ErrorKind::UnexpectedEof.into()),
             other => ClientError::InDoubt(io::Error::other(other)),
         }
     }

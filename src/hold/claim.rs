@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::pin::pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use hyper::Response;
@@ -12,7 +13,7 @@ use super::arguments::ArgumentError;
 use super::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented};
 use super::say::say;
 use super::term::Term;
-use super::via::{Question, claim_over_tcp};
+use super::via::{Absence, NoReport, Question, claim_over_tcp, is_worth_a_wait};
 use super::{FAILED, LOST, Options, RETRY, SILENT_MAX, Stop};
 use crate::base::Reason;
 use crate::clients::ClientError;
@@ -60,6 +61,7 @@ impl Claim {
                 say!("{message}");
             }
         };
+        let absence = Absence::default();
         loop {
             let mut asking = pin!(self.ask(presented, &options.header));
             let answer = match timeout(SILENT_MAX, &mut asking).await {
@@ -69,6 +71,9 @@ impl Claim {
                     asking.await
                 }
             };
+            if answer.as_ref().is_err_and(is_worth_a_wait) && absence.wait().await {
+                continue;
+            }
             let answer = answer.map_err(|error| match error {
                 ClientError::Keys(error) => Stop::failed(format!("{url} can't be claimed: {error}")),
                 error => Stop::failed(format!("{url} can't be claimed: no gate answers there: {error}")),
@@ -134,17 +139,21 @@ impl Claim {
         fields.extend(presented.name().map(|name| (NAME_FIELD, name)));
         fields.extend(presented.list().map(|list| (LIST_FIELD, list)));
         // The job's secret goes only to a gate that asks for one.
-        let kinds = Question::about(target)
-            .ask(&self.gate)
-            .await
-            .map(|report| report.logins);
+        let kinds = match Question::about(target).ask(&self.gate).await {
+            Ok(report) => report.logins,
+            // If the gate came back now, it would get a claim without a login.
+            Err(NoReport::Unreachable { cause, .. }) if is_worth_a_wait(&cause) => {
+                return Err(Arc::into_inner(cause).expect("the error was not cloned"));
+            }
+            Err(_) => Vec::new(),
+        };
         let head = Head {
             method: "HEAD",
             host: &place.host,
             target,
             fields: &fields,
         };
-        let login = self.gate.http_login(&kinds.unwrap_or_default()).await?;
+        let login = self.gate.http_login(&kinds).await?;
         Ok(login.ask(place.connect().await?, head, b"").await?)
     }
 }

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::say::say;
 use super::verdict::{Review, Target, Verdict};
-use super::via::{Ports, Question};
+use super::via::{Absence, Ports, Question};
 use super::{LOST, Plan, Stop, strict};
 use crate::endpoint::Endpoint;
 
@@ -51,22 +51,28 @@ pub(super) async fn judge(outcome: Result<u8, Stop>, ports: &Ports, plan: &Plan<
 
 async fn answer_questions(review: &mut Review, plan: &Plan<'_>) {
     let gates: Vec<_> = plan.gates().map(|(_, gate)| gate.for_each_host()).collect();
+    let absence = Absence::default();
     while let Some((way, target)) = review.question() {
-        let resources = resources_of(target, &gates[way]).await;
+        let resources = resources_of(target, &gates[way], &absence).await;
         review.note_resources(way, resources);
     }
 }
 
 /// Empty if no gate answers.
-async fn resources_of(target: &Target, gates: &[Endpoint]) -> Vec<String> {
-    let questions = gates.iter().map(|gate| Box::pin(Question::of(target).ask(gate)));
-    match select_ok(questions).await {
-        Ok((report, _)) => report
-            .resources
-            .into_iter()
-            .map(|resource| resource.name)
-            .collect(),
-        Err(_) => Vec::new(),
+async fn resources_of(target: &Target, gates: &[Endpoint], absence: &Absence) -> Vec<String> {
+    loop {
+        let questions = gates.iter().map(|gate| Box::pin(Question::of(target).ask(gate)));
+        match select_ok(questions).await {
+            Ok((report, _)) => {
+                return report
+                    .resources
+                    .into_iter()
+                    .map(|resource| resource.name)
+                    .collect();
+            }
+            Err(why) if why.is_worth_a_wait() && absence.wait().await => {}
+            Err(_) => return Vec::new(),
+        }
     }
 }
 

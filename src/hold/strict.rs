@@ -1,8 +1,6 @@
 //! `--strict`: asks each gate before the job whether it can protect it. The answers to the job's own requests tell
 //! the rest (`verdict/`).
 
-use futures_util::future::join_all;
-
 use super::printable::printable;
 use super::verdict::{Gap, Review};
 use super::via::{NoReport, Question};
@@ -58,7 +56,7 @@ async fn ask(gate: &Endpoint) -> Finding {
     let question = Question::about(&name);
     let hosts = gate.for_each_host();
     let mut unavailable = Vec::new();
-    for answer in join_all(hosts.iter().map(|host| question.ask(host))).await {
+    for answer in question.ask_all(&hosts).await {
         let why = match answer {
             Ok(report) if is_exact && let Some(why) = report.fencing.gap() => {
                 let nearest = report.nearest.map(|rule| format!(". {}", printable(&rule)));

@@ -3,8 +3,9 @@
 //!
 //! `relay.rs` runs one connection. A file for each protocol adds the token to the requests, and reads the answers.
 //! They decide nothing about the exit code: they report what happens to the judge of `verdict/`, through `session.rs`
-//! and `reporting.rs`. `waits.rs` explains long waits.
+//! and `reporting.rs`. `waits.rs` explains long waits, and `absence.rs` waits for a gate that restarts.
 
+mod absence;
 mod accepting;
 mod caught;
 mod finishing;
@@ -44,6 +45,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+pub(super) use self::absence::{Absence, is_worth_a_wait};
 use self::accepting::{accept, listen};
 pub(super) use self::caught::CaughtPorts;
 use self::nodes::NodePorts;
@@ -104,6 +106,9 @@ struct Port {
     signed: http::Signed,
     nodes: Arc<NodePorts>,
     purpose: Purpose,
+    /// Otherwise its client chooses among several ports, and a wait would keep it from the next one.
+    is_only_gate: bool,
+    absence: Absence,
     /// Why the gate could not be reached the last time.
     connect_error: Mutex<Option<io::Error>>,
     /// The sockets that `hold` has connected for the job, with their inodes. They need no check.
@@ -181,7 +186,7 @@ impl Ports {
             term: Arc::clone(term),
         };
         let guard = Arc::new(Guard::new(term.mark().to_owned()));
-        let new = |id: PortId, variable: &str, label: &str, gate: Endpoint| {
+        let new = |id: PortId, variable: &str, label: &str, gate: Endpoint, is_only_gate: bool| {
             Arc::new(Port {
                 id,
                 variable: variable.to_owned(),
@@ -196,6 +201,8 @@ impl Ports {
                 signed: http::Signed::new(),
                 nodes: Arc::clone(&ports.nodes),
                 purpose: Purpose::Given,
+                is_only_gate,
+                absence: Absence::default(),
                 connect_error: Mutex::default(),
                 own_clients: Mutex::default(),
             })
@@ -203,6 +210,7 @@ impl Ports {
         for via in vias {
             let label = format!("${}", via.variable);
             let gates = via.gate.for_each_port();
+            let is_only_gate = gates.len() == 1;
             let way = ports
                 .reporter
                 .judge()
@@ -210,7 +218,8 @@ impl Ports {
             for (gate, endpoint) in gates.into_iter().enumerate() {
                 let listener = listen()?;
                 let number = listener.local_addr()?.port();
-                let port = new(PortId { way, gate, number }, &via.variable, &label, endpoint);
+                let id = PortId { way, gate, number };
+                let port = new(id, &via.variable, &label, endpoint, is_only_gate);
                 ports.nodes.add(&port);
                 ports.ports.push(Arc::clone(&port));
                 ports.accepting.spawn(accept(listener, port));
@@ -223,7 +232,7 @@ impl Ports {
                 gate: 0,
                 number: 0,
             };
-            ports.patterns.push(new(id, &label, &label, endpoint));
+            ports.patterns.push(new(id, &label, &label, endpoint, true));
         }
         Ok(ports)
     }
@@ -348,6 +357,11 @@ impl Port {
     /// Whether its clients know the store by its own addresses, so that none is translated.
     fn is_caught(&self) -> bool {
         matches!(self.purpose, Purpose::Caught(_))
+    }
+
+    /// Whether it is an [`OwnPort`]. Its clients need the cause of a failure, and get it as an error.
+    fn is_own(&self) -> bool {
+        self.warnings.is_silent()
     }
 
     fn warn_of_tls(&self, seen: &str) {

@@ -184,6 +184,13 @@ impl Warning {
         Warning::new("the gate has refused a login", format!(": {}", printable(detail)))
     }
 
+    pub(super) fn closed_connection() -> Warning {
+        Warning::new(
+            "the gate closed a connection without an answer",
+            ", as it does if it stops or has lost its store; its log has the cause",
+        )
+    }
+
     pub(super) fn broken_connection() -> Warning {
         Warning::new(
             "the gate broke a connection",

@@ -50,6 +50,7 @@ impl Connection {
         let now = context.now;
         match event {
             Event::Opened => {}
+            Event::Delayed(delay) => self.transaction.delay = delay,
             Event::Command(command) => self.transaction.command = Some(command),
             Event::LogsIn { database, effect } => self.log_in(database, effect),
             Event::Sent(request) => self.send(Sent { request, at: now }, context),
@@ -86,6 +87,10 @@ impl Connection {
         self.is_opaque
     }
 
+    pub(in crate::hold) fn has_command(&self) -> bool {
+        self.transaction.command.is_some()
+    }
+
     pub(in crate::hold) fn has_client_ended(&self) -> bool {
         self.has_client_ended
     }
@@ -114,7 +119,7 @@ impl Connection {
     /// Whether a prelude finds the store down with this outcome, and the client's command line is not known yet.
     pub(super) fn lacks_command(&self, outcome: &Outcome) -> bool {
         outcome.failure_kind() == Some(RefusalKind::Unreachable)
-            && self.transaction.command.is_none()
+            && !self.has_command()
             && self
                 .waiting
                 .iter()

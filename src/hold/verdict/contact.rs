@@ -61,6 +61,16 @@ impl Contact {
         self.is_reached = false;
     }
 
+    /// A refusal before it has said more.
+    pub(super) fn note_disconnected(&mut self) -> Option<Warning> {
+        if self.last_trouble.is_some() {
+            return None;
+        }
+        let warning = Warning::closed_connection();
+        self.last_trouble = Some(warning.to_string());
+        Some(warning)
+    }
+
     pub(super) fn note_passed(
         &mut self,
         what: String,

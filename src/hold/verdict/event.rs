@@ -1,5 +1,7 @@
 //! All that a local port can report.
 
+use std::time::Duration;
+
 use super::failure::Failure;
 use super::request::{Effect, Fingerprint, Request, Target};
 use crate::report::{Refusal, RefusalKind};
@@ -26,6 +28,8 @@ pub(in crate::hold) struct ConnectionId {
 pub(in crate::hold) enum Event {
     /// The client has connected.
     Opened,
+    /// `hold` has needed this long to reach the gate, and has read no request meanwhile.
+    Delayed(Duration),
     /// The client's command line. See [`super::Judge::wants_command`].
     Command(Fingerprint),
     /// The oldest request is a login to this database, which is the target of all later requests.
@@ -129,6 +133,8 @@ pub(in crate::hold) enum PortEvent {
     Unreachable {
         why: String,
     },
+    /// The gate has closed a connection whose client waited for an answer.
+    Disconnected,
     /// A request has passed. `fencing` is what its answer says, if that is a gate's.
     Passed {
         what: String,

@@ -21,6 +21,8 @@ pub(super) struct Transaction {
     pub(super) has_left: bool,
     /// The client's command line, while it may be one that waits for the store.
     pub(super) command: Option<Fingerprint>,
+    /// Until the first answer, the client may have waited this much longer than its requests show.
+    pub(super) delay: Duration,
     /// In SQL the first write stands for all, because a second try may get other keys.
     uncommitted: Vec<Write>,
     /// It counts at the connection's end, unless the client goes on and shows what it wants.
@@ -59,6 +61,7 @@ impl Transaction {
 
     /// The store has begun to answer.
     pub(super) fn note_answer(&mut self, sent: &Sent, evidence: &mut Evidence) {
+        self.delay = Duration::ZERO;
         let effect = sent.request.effect;
         if effect != Effect::None {
             self.failed_prelude = None;
@@ -105,7 +108,7 @@ impl Transaction {
     /// The client has left, and this was its last request. If it has waited for the answer in vain, it may have given up
     /// a write. A late answer doesn't change that.
     pub(super) fn give_up(&mut self, sent: &Sent, evidence: &mut Evidence, now: Moment) {
-        if sent.request.effect == Effect::Prelude && now.since(sent.at) >= TIMEOUT_MIN {
+        if sent.request.effect == Effect::Prelude && now.since(sent.at) + self.delay >= TIMEOUT_MIN {
             let missing = self.missing_prelude(sent, &Failure::timed_out(), evidence);
             evidence.note_missing(missing);
         }

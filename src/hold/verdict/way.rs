@@ -62,6 +62,7 @@ impl Way {
         match event {
             PortEvent::Used => self.is_used = true,
             PortEvent::Unreachable { why } => contact.note_unreachable(&why),
+            PortEvent::Disconnected => return contact.note_disconnected(),
             PortEvent::Passed {
                 what,
                 fencing,

@@ -55,7 +55,7 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
         Ok(_) => {}
         Err(_has_left) => return,
     }
-    match connect(port).await {
+    match connect(port, &client).await {
         Ok(gate) => {
             let names = Names::new(port, gate.stream.peer_address());
             relay(&Http { names }, &Session::open(port, None), client, gate).await;

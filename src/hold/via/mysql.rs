@@ -18,12 +18,12 @@ use super::opening::{HOST_MAX, Link, NotOpened, client_left};
 use super::relay::{Dialect, relay};
 use super::session::Session;
 use super::sql::{self, Prepared};
-use super::{Port, waits};
+use super::{Port, absence, waits};
 use crate::base::percent;
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
 use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request, Target};
-use crate::report::Refusal;
+use crate::report::{Refusal, RefusalKind};
 use crate::wire::Malformed;
 use crate::wire::mysql::{
     ASKS_FOR_KEY, ASKS_FOR_PASSWORD, COM_CHANGE_USER, ERR, Greeting, HEADER, LOGIN_MAX, LoginPacket, OK,
@@ -49,9 +49,7 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
     match handshake.open(&mut client, &session).await {
         Ok(gate) => relay(&handshake, &session, client, gate).await,
         Err(why) => {
-            // A client may lose its patience while the gate lets its login wait.
-            let timed_out = handshake.login.as_ref().map(|_| Failure::timed_out());
-            match why.failure(port).or(timed_out) {
+            match handshake.failure(&why, port) {
                 Some(failure) => _ = session.finish(Outcome::Failed(failure)),
                 None => session.report(Event::ClientEnded),
             }
@@ -81,7 +79,9 @@ impl Dialect for Handshake {
             &self.prepared,
             session,
         )
-        .await
+        .await?;
+        session.note_end_of_gate();
+        Ok(())
     }
 }
 
@@ -146,10 +146,29 @@ fn refusal(payload: &[u8]) -> Option<Refusal> {
 }
 
 impl Handshake {
+    /// `None` if the client has left before its login.
+    fn failure(&self, why: &NotOpened, port: &Port) -> Option<Failure> {
+        match why {
+            // A gate sends no greeting while its server is down.
+            NotOpened::Unreachable(error) if self.sequence == 0 && absence::is_closed(error) => Some(
+                Failure::new(RefusalKind::Unreachable, &absence::explain(&port.gate, error)),
+            ),
+            // A client may lose its patience while the gate lets its login wait.
+            NotOpened::ClientLeft => self.login.as_ref().map(|_| Failure::timed_out()),
+            _ => why.failure(port),
+        }
+    }
+
     /// Connects to the gate, and relays the login up to the gate's OK or error.
     async fn open(&mut self, client: &mut Link, session: &Session<'_, Note>) -> Result<Link, NotOpened> {
         let port = session.port;
-        let (mut gate, place) = connect(&port.gate.places).await?;
+        let attempt = || async {
+            // The client may be gone after the wait.
+            connect(&port.gate.places)
+                .await
+                .inspect_err(|_| session.note_command())
+        };
+        let (mut gate, place) = port.reach(|| client.has_left(), attempt).await?;
         if gate.peek(HEADER + 1).await?[HEADER] == ERR {
             // No session begins, so none is older than the term. A reset would hide the error.
             self.has_token = true;
@@ -317,7 +336,9 @@ async fn connect(places: &[Place]) -> io::Result<(Link, &Place)> {
             return Ok((gate, place));
         }
     }
-    Ok((Link::new(last.connect().await?), last))
+    let mut gate = Link::new(last.connect().await?);
+    gate.peek(HEADER + 1).await?;
+    Ok((gate, last))
 }
 
 fn add_token(login: &mut LoginPacket, port: &Port) {

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::finishing::FinishLimit;
-use super::{Port, Purpose, accept, handshake, http, listen};
+use super::{Absence, Port, Purpose, accept, handshake, http, listen};
 use crate::endpoint::{Endpoint, UrlError};
 use crate::hold::verdict::PortId;
 
@@ -129,6 +129,8 @@ impl Port {
             signed: http::Signed::new(),
             nodes: Arc::clone(nodes),
             purpose,
+            is_only_gate: self.is_only_gate,
+            absence: Absence::default(),
             connect_error: Mutex::default(),
             own_clients: Mutex::default(),
         });

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::{Port, Purpose};
+use super::{Port, Purpose, absence};
 use crate::base::{Buf, Reason};
+use crate::endpoint::Protocol;
 use crate::hold::say::say;
 use crate::hold::term::Silence;
 use crate::hold::verdict::{Failure, PortEvent};
@@ -40,10 +41,17 @@ impl NotOpened {
     pub(super) fn failure(&self, port: &Port) -> Option<Failure> {
         let why = match self {
             NotOpened::ClientLeft => return None,
-            NotOpened::Unreachable(error) => port.gate.unreachable(error),
+            NotOpened::Unreachable(error) => absence::explain(&port.gate, error),
             NotOpened::Malformed(_) | NotOpened::Unsettled(_) => self.to_string(),
         };
         Some(Failure::new(RefusalKind::Temporary, &why))
+    }
+
+    /// The libraries of Redis and MySQL connect again after a lost connection, but not after an error.
+    fn is_shown_as_lost(&self, port: &Port) -> bool {
+        matches!(self, NotOpened::Unreachable(error) if absence::is_away(error))
+            && matches!(port.gate.protocol, Protocol::Redis | Protocol::Mysql)
+            && !port.is_own()
     }
 }
 
@@ -80,6 +88,10 @@ impl Link {
         self.stream.write_all(bytes).await
     }
 
+    pub(super) fn has_left(&self) -> bool {
+        self.stream.has_ended()
+    }
+
     /// The start of what a client has sent before it has closed its connection.
     pub(super) async fn remains(&mut self) -> &[u8] {
         let _has_ended = self.peek(MESSAGE_MAX).await;
@@ -102,11 +114,12 @@ impl Link {
         port: &Port,
         answer: impl FnOnce(Reason, &str) -> Vec<u8>,
     ) {
+        let is_shown_as_lost = why.is_shown_as_lost(port);
         let (reason, message) = match why {
             NotOpened::ClientLeft => return,
             NotOpened::Malformed(malformed) => (Reason::BadRequest, malformed.to_string()),
             NotOpened::Unreachable(error) => {
-                let message = port.gate.unreachable(&error);
+                let message = absence::explain(&port.gate, &error);
                 *port.connect_error.lock() = Some(error);
                 (Reason::UpstreamUnreachable, message)
             }
@@ -121,10 +134,13 @@ impl Link {
         }
         let answer = answer(reason, &format!("fencegate hold: {message}"));
         // Without an answer, only a reset shows that something is wrong.
-        if !answer.is_empty() {
-            let _client_has_left = self.send(&answer).await;
-            close(self.stream).await;
+        if answer.is_empty() {
+            return;
         }
+        if !is_shown_as_lost {
+            let _client_has_left = self.send(&answer).await;
+        }
+        close(self.stream).await;
     }
 
     pub(super) fn into_duplex(self) -> Duplex {
@@ -138,8 +154,9 @@ pub(super) fn client_left(_: io::Error) -> NotOpened {
 }
 
 /// Connects to the gate of a URL that can have only one.
-pub(super) async fn connect(port: &Port) -> Result<Link, NotOpened> {
-    Ok(Link::new(port.gate.places[0].connect().await?))
+pub(super) async fn connect(port: &Port, client: &Link) -> Result<Link, NotOpened> {
+    let reaching = port.reach(|| client.has_left(), || port.gate.places[0].connect());
+    Ok(Link::new(reaching.await?))
 }
 
 /// Closes a connection so that the client gets everything that was sent to it.

@@ -124,7 +124,7 @@ pub(super) fn command_line(peer: SocketAddr, port: u16) -> Option<Vec<u8>> {
     line.ok().filter(|line| !line.is_empty())
 }
 
-fn process_of_job(peer: SocketAddr, port: u16) -> Option<i32> {
+pub(super) fn process_of_job(peer: SocketAddr, port: u16) -> Option<i32> {
     let inode = find(peer, port).ok()??.inode;
     let mut ids = descendants().into_iter().map(|process| process.id);
     ids.rfind(|id| job_has_open(*id, inode).unwrap_or(false))

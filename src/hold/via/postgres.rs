@@ -259,7 +259,9 @@ async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<(Link, Po
                 for (name, value) in &changes.added {
                     startup.set(name, value);
                 }
-                let mut gate = first_that_serves(others, last, &startup.to_bytes()).await?;
+                let startup = startup.to_bytes();
+                let attempt = || first_that_serves(others, last, &startup);
+                let mut gate = port.reach(|| client.has_left(), attempt).await?;
                 hide_channel_binding(client, &mut gate).await?;
                 let dialect = Postgres {
                     has_token: presented.is_some(),
@@ -297,7 +299,9 @@ async fn first_that_serves(others: &[Place], last: &Place, startup: &[u8]) -> io
             return Ok(gate);
         }
     }
-    connect(last, startup).await
+    let mut gate = connect(last, startup).await?;
+    gate.peek(1).await?;
+    Ok(gate)
 }
 
 async fn connect(place: &Place, first_packet: &[u8]) -> io::Result<Link> {

@@ -4,7 +4,9 @@
 use std::io;
 use std::sync::Arc;
 
-use super::{Ports, tcp_greeting};
+use futures_util::future::join_all;
+
+use super::{Absence, Ports, absence, tcp_greeting};
 use crate::clients::{ClientError, connect, http, in_time, mysql, postgres, redis, variable};
 use crate::endpoint::{Endpoint, Protocol};
 use crate::hold::DEFAULT_HEADER;
@@ -32,6 +34,9 @@ pub(crate) struct Question<'q> {
 pub(crate) enum NoReport {
     #[error("{NO_GATE}")]
     NoGate,
+    /// The connection has ended without an answer. A store may do that, and so does a balancer whose gate is away.
+    #[error("{NO_GATE}")]
+    Closed,
     #[error("the gate refuses to say what it fences: {0}")]
     Refused(Refusal),
     #[error("{message}")]
@@ -39,6 +44,17 @@ pub(crate) enum NoReport {
         message: String,
         cause: Arc<ClientError>,
     },
+}
+
+impl NoReport {
+    /// Whether a gate that restarts would explain it.
+    pub(in crate::hold) fn is_worth_a_wait(&self) -> bool {
+        match self {
+            NoReport::Closed => true,
+            NoReport::Unreachable { cause, .. } => absence::is_worth_a_wait(cause),
+            NoReport::NoGate | NoReport::Refused(_) => false,
+        }
+    }
 }
 
 /// A local port for the clients in this process. It prints nothing.
@@ -107,7 +123,20 @@ impl<'q> Question<'q> {
         self.ask_with(gate, &[]).await
     }
 
-    /// The same with the job's login, if the gate checks logins. Only then does it say how large its marks are.
+    /// Asks each host, and waits a few seconds if all are away.
+    pub(in crate::hold) async fn ask_all(self, hosts: &[Endpoint]) -> Vec<Result<Report, NoReport>> {
+        let absence = Absence::default();
+        let is_away =
+            |answer: &Result<Report, NoReport>| answer.as_ref().is_err_and(NoReport::is_worth_a_wait);
+        loop {
+            let answers = join_all(hosts.iter().map(|host| self.ask(host))).await;
+            if !answers.iter().all(is_away) || !absence.wait().await {
+                return answers;
+            }
+        }
+    }
+
+    /// As [`Question::ask`], with the job's login, if the gate checks logins. Only then does it say how large its marks are.
     pub(crate) async fn ask_as_job(self, gate: &Endpoint) -> Result<Report, NoReport> {
         let report = self.ask(gate).await?;
         match report.logins.is_empty() {
@@ -131,14 +160,17 @@ impl<'q> Question<'q> {
                 Protocol::Redis => self.over_redis(gate, logins).await,
                 Protocol::Postgres => self.over_postgres(gate).await,
                 Protocol::Mysql => self.over_mysql(gate).await,
-                Protocol::Tcp => Ok(Report::read(&tcp_greeting::question(gate).await?)),
+                Protocol::Tcp => over_tcp(gate).await,
             }
         };
         match in_time(Box::pin(asking)).await {
-            Ok(report) => report.ok_or(NoReport::NoGate),
+            Ok(report) => report,
             Err(ClientError::Refused(refusal)) => Err(NoReport::Refused(refusal)),
             Err(cause) => Err(NoReport::Unreachable {
-                message: gate.unreachable(&cause),
+                message: match &cause {
+                    ClientError::Unreachable(error) => absence::explain(gate, error),
+                    other => gate.unreachable(other),
+                },
                 cause: Arc::new(cause),
             }),
         }
@@ -158,7 +190,7 @@ impl<'q> Question<'q> {
         let of_login = field(LOGIN_FIELD).map(|_| Refusal::new("login", detail));
         match http::refusal_in(&answer).or(of_login) {
             Some(refusal) => Err(ClientError::Refused(refusal)),
-            None => Ok(field(REPORT_FIELD).and_then(Report::read)),
+            None => Ok(read(field(REPORT_FIELD))),
         }
     }
 
@@ -176,8 +208,9 @@ impl<'q> Question<'q> {
         match connection.ask(&words).await.map_err(ClientError::from) {
             Ok(reply) => match reply.error() {
                 Some(("FENCED", why)) => Err(ClientError::Refused(Refusal::read(why))),
-                _ => Ok(reply.as_str().and_then(Report::read)),
+                _ => Ok(read(reply.as_str())),
             },
+            Err(ClientError::InDoubt(error)) if absence::is_closed(&error) => Ok(Err(NoReport::Closed)),
             Err(error) => report_in(error),
         }
     }
@@ -191,7 +224,7 @@ impl<'q> Question<'q> {
             .dbname(self.name)
             .options(format!("{} -c {QUESTION_OPTION}={WRITE}", login.options));
         match postgres::log_in(&config, port.connect().await?).await {
-            Ok(_) => Ok(None),
+            Ok(_) => Ok(Err(NoReport::NoGate)),
             Err(error) => report_in(port.cause_of(error.into())),
         }
     }
@@ -204,20 +237,31 @@ impl<'q> Question<'q> {
             .db_name(Some(self.name))
             .connect_attribute(QUESTION_ATTRIBUTE, format!("{WRITE}{user}"));
         match mysql::log_in(options.into(), None).await {
-            Ok(_) => Ok(None),
+            Ok(_) => Ok(Err(NoReport::NoGate)),
             Err(error) => report_in(port.cause_of(error.into())),
         }
     }
 }
 
-/// `None` if the server is no gate.
-type Answer = Result<Option<Report>, ClientError>;
+/// The inner error is for a server that has not answered as a gate.
+type Answer = Result<Result<Report, NoReport>, ClientError>;
+
+async fn over_tcp(gate: &Endpoint) -> Answer {
+    Ok(match &*tcp_greeting::question(gate).await? {
+        "" => Err(NoReport::Closed),
+        line => read(Some(line)),
+    })
+}
+
+fn read(text: Option<&str>) -> Result<Report, NoReport> {
+    text.and_then(Report::read).ok_or(NoReport::NoGate)
+}
 
 /// A database's gate answers in an error. Another server has its own errors, or closes the connection.
 fn report_in(error: ClientError) -> Answer {
     match error {
-        ClientError::Rejected { message, .. } => Ok(Report::read(&message)),
-        ClientError::InDoubt(_) => Ok(None),
+        ClientError::Rejected { message, .. } => Ok(read(Some(&message))),
+        ClientError::InDoubt(_) => Ok(Err(NoReport::NoGate)),
         other => Err(other),
     }
 }

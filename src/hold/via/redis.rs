@@ -10,32 +10,38 @@ mod effect;
 mod replies;
 mod words;
 
-use self::commands::{Commands, Note, describe};
+use std::io;
+use std::time::Duration;
+
+use tokio::time::timeout;
+
+use self::commands::{ASK_FOR_OUTAGES, Commands, Note, describe, presentation};
 use self::replies::Reader;
 use self::words::Command;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
-use super::opening::{Link, NotOpened, connect};
+use super::opening::{Link, NotOpened};
 use super::relay::{Dialect, relay};
 use super::session::Session;
 use super::{Port, Purpose, TLS_HANDSHAKE};
-use crate::hold::verdict::{Failure, Outcome, Request};
+use crate::hold::presented::Presented;
+use crate::hold::verdict::{Event, Failure, Outcome, Request};
 use crate::wire::resp::{Read, Requests};
 use crate::wire::steps::WHOLE_MAX;
 
-struct Redis;
+struct Redis<'p> {
+    /// The token that the gate has got at the start.
+    presented: Option<&'p Presented>,
+}
 
 pub(super) async fn serve(mut client: Link, port: &Port) {
-    let opened = async {
-        let mut gate = connect(port).await?;
-        if port.purpose == Purpose::FromReply {
-            cluster::check_gate(&mut gate).await?;
-        }
-        Ok::<_, NotOpened>(gate)
-    };
-    match opened.await {
+    let began = port.reporter.now();
+    let presented = port.term.presented();
+    let reached = port.reach(|| client.has_left(), || open(port, presented)).await;
+    match reached.map_err(NotOpened::from) {
         Ok(gate) => {
             let session = Session::open(port, client.stream.peer_address());
-            relay(&Redis, &session, client, gate).await;
+            session.report(Event::Delayed(port.reporter.now().since(began)));
+            relay(&Redis { presented }, &session, client, gate).await;
         }
         Err(why) => {
             if port.is_strict
@@ -49,6 +55,25 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
                 .await
         }
     }
+}
+
+/// Connects and sends the token. The gate's push shows that it has taken the connection. Until then the client's
+/// commands stay here, so that a connection which is closed at once can be tried again.
+async fn open(port: &Port, presented: Option<&Presented>) -> io::Result<Link> {
+    let mut gate = Link::new(port.gate.places[0].connect().await?);
+    if port.purpose == Purpose::FromReply {
+        cluster::check_gate(&mut gate).await?;
+    }
+    match presented {
+        Some(presented) => gate.send(presentation(presented).as_bytes()).await?,
+        None if port.is_own() => gate.send(ASK_FOR_OUTAGES.as_bytes()).await?,
+        None => {}
+    }
+    let expects_push = presented.is_some() && !port.reporter.judge().contact(port.id).has_gap();
+    if expects_push && let Ok(Err(error)) = timeout(PUSH_MAX, gate.peek(1)).await {
+        return Err(error);
+    }
+    Ok(gate)
 }
 
 /// Reports the first commands of a connection that has not reached the gate.
@@ -81,19 +106,14 @@ pub(super) async fn unread_write(client: &mut Link) -> Option<String> {
     None
 }
 
-impl Dialect for Redis {
+impl Dialect for Redis<'_> {
     type Note = Note;
 
     async fn requests(&self, client: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
         let mut requests = Requests::default();
-        let mut commands = Commands::default();
-        let term = &session.port.term;
+        let mut commands = Commands::after(self.presented);
         let mut out = Vec::new();
-        if let Some(presented) = term.presented() {
-            commands.present(presented, &mut out);
-        }
-        client.settle(term);
-        client.send(&std::mem::take(&mut out)).await?;
+        client.settle(&session.port.term);
         if client.fill(1).await? && client.received[0] == TLS_HANDSHAKE {
             session.port.warn_of_tls("a client begins with TLS");
             return Err(Broken::ByHold);
@@ -136,6 +156,7 @@ impl Dialect for Redis {
                 return gate.pass_all().await;
             }
         }
+        session.note_end_of_gate();
         Ok(())
     }
 }
@@ -196,3 +217,6 @@ fn kept_max(requests: &Requests, received: &[u8]) -> usize {
         None => WHOLE_MAX,
     }
 }
+
+/// A store sends no push, and neither does a gate before version 0.7.
+const PUSH_MAX: Duration = Duration::from_millis(500);

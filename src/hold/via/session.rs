@@ -7,7 +7,9 @@ use parking_lot::Mutex;
 
 use super::one_way::Broken;
 use super::{Port, peer};
-use crate::hold::verdict::{Connection, ConnectionId, End, Event, Fingerprint, Outcome, Request};
+use crate::hold::verdict::{
+    Connection, ConnectionId, Effect, End, Event, Fingerprint, Outcome, PortEvent, Request,
+};
 
 /// `N` is what the reader of an answer has to know about its request.
 pub(super) struct Session<'p, N> {
@@ -35,10 +37,33 @@ impl<'p, N> Session<'p, N> {
     /// For the events that neither add nor end a request.
     pub(super) fn report(&self, event: Event) {
         let wants_command = self.port.reporter.judge().wants_command(self.id, &event);
-        if wants_command && let Some(command) = self.find_command() {
-            self.port.report_on(self.id, Event::Command(command));
+        if wants_command {
+            self.note_command();
         }
         self.port.report_on(self.id, event);
+    }
+
+    /// Tells the judge the client's command line, which only `--strict` needs.
+    pub(super) fn note_command(&self) {
+        if self.port.is_strict
+            && self.judged(Connection::has_command) != Some(true)
+            && let Some(command) = self.find_command()
+        {
+            self.port.report_on(self.id, Event::Command(command));
+        }
+    }
+
+    /// The gate has ended its side. In Redis and MySQL, that may be its only sign of an outage.
+    pub(super) fn note_end_of_gate(&self) {
+        let waits = |own: &Connection| {
+            !own.has_client_ended()
+                && own
+                    .oldest()
+                    .is_some_and(|sent| sent.request.effect != Effect::None)
+        };
+        if self.judged(waits) == Some(true) {
+            self.port.report(PortEvent::Disconnected);
+        }
     }
 
     /// Reports a request, before it is sent.

@@ -27,7 +27,7 @@ pub(super) async fn serve(client: Link, port: &Port) {
     let session = tcp_stream::open(port);
     let whole = Request::new(session_name(port), true);
     session.expect(whole.with(Effect::None, Some(Target::default())), ());
-    let opened = async { Ok::<_, NotOpened>((port.term.settle().await?, connect(port).await?)) };
+    let opened = async { Ok::<_, NotOpened>((port.term.settle().await?, connect(port, &client).await?)) };
     match opened.await {
         Ok((presented, gate)) => {
             let tcp = Tcp { presented };

@@ -8,7 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::handshake::Handshake;
 use super::one_way::{Broken, OneWay};
@@ -16,7 +16,7 @@ use super::opening::Link;
 use super::relay::{Dialect, relay};
 use super::session::Session;
 use super::tcp_greeting::{claim, open};
-use super::{Caught, Port, tcp_stream, waits};
+use super::{Caught, Port, peer, tcp_stream, waits};
 use crate::base::Reason;
 use crate::hold::presented::Presented;
 use crate::hold::verdict::{Effect, Failure, NodeEvent, Outcome, PortEvent, Request, Target};
@@ -34,7 +34,11 @@ type Begun<'p> = (Link, Option<&'p Presented>);
 
 /// The job's `connect` fails if the session can't begin. If the gate lets it wait, it succeeds.
 pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caught: Caught) {
-    let mut beginning = pin!(begin(&port, caught));
+    let began = Instant::now();
+    let client = handshake.peer;
+    // `hold` has a copy of the socket, so only the job's open files show whether its `connect` still waits.
+    let gives_up = || began.elapsed() >= AWAY_MAX || peer::process_of_job(client, port.id.number).is_none();
+    let mut beginning = pin!(begin(&port, caught, gives_up));
     let early = timeout(CONNECT_MAX, &mut beginning).await;
     if matches!(early, Ok(None)) {
         return;
@@ -56,19 +60,20 @@ pub(super) async fn serve_if_reached(handshake: Handshake, port: Arc<Port>, caug
 
 /// For a client that has connected to the local port itself.
 pub(super) async fn serve(client: Link, port: &Port, caught: Caught) {
-    if let Some(begun) = begin(port, caught).await {
+    if let Some(begun) = begin(port, caught, || client.has_left()).await {
         forward(client, begun, port, caught).await;
     }
 }
 
-async fn begin(port: &Port, caught: Caught) -> Option<Begun<'_>> {
+async fn begin(port: &Port, caught: Caught, gives_up: impl Fn() -> bool) -> Option<Begun<'_>> {
     let what = session_to(caught);
     report(port, caught, NodeEvent::Asked);
     let settled = port.term.settle().await;
     let presented = settled
         .inspect_err(|silence| report(port, caught, NodeEvent::Failed(silence.to_string())))
         .ok()?;
-    let opened = waits::during(port, &what, Target::default(), open(port, presented, caught)).await;
+    let opening = port.reach(gives_up, || open(port, presented, caught));
+    let opened = waits::during(port, &what, Target::default(), opening).await;
     let start = Request::prelude(&what).with(Effect::Prelude, Some(Target::default()));
     port.report_ended([start], &outcome_of_start(&opened, port));
     let event = match opened {
@@ -170,3 +175,5 @@ impl Dialect for Node {
 
 /// More than the default of the gate's `connect_timeout`.
 const CONNECT_MAX: Duration = Duration::from_secs(3);
+/// Less than that, so that `connect` fails if the gate stays away.
+const AWAY_MAX: Duration = Duration::from_millis(2500);

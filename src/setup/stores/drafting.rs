@@ -31,7 +31,7 @@ pub(super) async fn check_store(url: &Endpoint, name: &str) -> io::Result<()> {
             url.host(),
             cure_for_tls(url, &cause)
         ))),
-        Err(NoReport::NoGate) => Ok(()),
+        Err(NoReport::NoGate | NoReport::Closed) => Ok(()),
     }
 }
 

@@ -1,6 +1,7 @@
 //! The local ports of `hold --via`: what works through the gate works through them, and a job whose write was
 //! refused doesn't look successful.
 
+mod absence;
 mod bytes;
 mod http;
 mod jobs;

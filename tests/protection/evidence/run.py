@@ -28,7 +28,7 @@ JOB = Path(__file__).resolve().with_name("job.py")
 PROTOCOL = sys.argv[1]
 FENCEGATE = str(Path(sys.argv[3]).resolve())
 WAYS = {"via": "--via=STORE", "catch": f"--catch=127.0.0.1:{STORE_PORT}"}
-BEFORE_JOBS = ["LENIENT", "TWO_GATES", "FOLLOW"]
+BEFORE_JOBS = ["LENIENT", "TWO_GATES", "FOLLOW", "VERSION_2"]
 
 
 class Job:
@@ -63,6 +63,7 @@ class Scene:
     def play(self, number, steps):
         """Returns the ended jobs."""
         self.listener = servers.listener(PROTOCOL)
+        self.version = 2 if "VERSION_2" in steps else 1
         self.start_gate()
         self.start_jobs(number, steps)
         for step in steps:
@@ -119,7 +120,7 @@ class Scene:
 
     def serve(self, listener, port=GATE_PORT):
         listener = listener | {"bind": f"127.0.0.1:{port}"}
-        config = {"version": 1, "store": {"kind": "file", "path": "marks"}, "listeners": [listener]}
+        config = {"version": self.version, "store": {"kind": "file", "path": "marks"}, "listeners": [listener]}
         Path("gate.yaml").write_text(json.dumps(config))
         self.gate = Server(f"{FENCEGATE} serve -c gate.yaml", lambda: socket.create_connection(("127.0.0.1", port)))
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use crate::hold::via::Port;
-use crate::hold::via::opening::{self, NotOpened};
+use crate::hold::via::opening;
 use crate::wire::resp::addresses::{
     Awaited, Endpoint, Extractor, GATE_PROBE, Listing, Piece, Route, Withheld, is_from_gate, rewrite,
 };
@@ -70,7 +70,7 @@ fn translate(listing: Listing, value: &[u8], port: &Port, out: &mut Vec<u8>) {
 
 /// Makes sure that an address from a reply is a gate's. A gate before version 0.4 gives those of the servers, and a
 /// server would ignore the token.
-pub(super) async fn check_gate(gate: &mut opening::Link) -> Result<(), NotOpened> {
+pub(super) async fn check_gate(gate: &mut opening::Link) -> io::Result<()> {
     gate.send(GATE_PROBE).await?;
     let reading = async {
         let mut len = 1;
@@ -83,11 +83,13 @@ pub(super) async fn check_gate(gate: &mut opening::Link) -> Result<(), NotOpened
     if !is_from_gate(&reply) {
         let why = "a reply has named this address, but it is no listener of fencegate. Only a gate of version 0.4 or \
                    later keeps clients of a cluster away from the servers";
-        return Err(io::Error::other(why).into());
+        return Err(io::Error::other(why));
     }
     // The gate has refused the whole connection.
     match reply.starts_with(b"-FENCED") {
-        true => Err(io::Error::other(reply.trim_ascii_end()[1..].escape_ascii().to_string()).into()),
+        true => Err(io::Error::other(
+            reply.trim_ascii_end()[1..].escape_ascii().to_string(),
+        )),
         false => Ok(()),
     }
 }

@@ -56,20 +56,17 @@ pub(super) enum Kind {
 }
 
 impl Commands {
-    /// Appends the commands that present the token. If the gate refuses it without a reply, it refuses all later
-    /// writes.
-    pub(super) fn present(&mut self, presented: &Presented, out: &mut Vec<u8>) {
-        let token = presented.token();
-        // Gates before version 0.7 take `FENCE REPORT ON` for a wrong token, so the right one must follow.
-        self.fence = format!(
-            "{SKIP}FENCE REPORT ON\r\n{SKIP}FENCE {token} {}\r\n",
-            presented.labels()
-        );
-        // Gates before version 0.3 refuse the long form, and take this one. Newer ones keep the labels, because the
-        // token is the same.
-        if presented.list().is_none() {
-            self.fence += &format!("{SKIP}FENCE {token}\r\n");
+    /// For a connection that has begun with the [`presentation`] of this token.
+    pub(super) fn after(presented: Option<&Presented>) -> Commands {
+        Commands {
+            fence: presented.map(presentation).unwrap_or_default(),
+            ..Commands::default()
         }
+    }
+
+    /// Appends the commands that present the token.
+    pub(super) fn present(&mut self, presented: &Presented, out: &mut Vec<u8>) {
+        self.fence = presentation(presented);
         out.extend_from_slice(self.fence.as_bytes());
     }
 
@@ -155,6 +152,22 @@ impl Commands {
     }
 }
 
+/// The commands that present the token. If the gate refuses it without a reply, it refuses all later writes.
+pub(super) fn presentation(presented: &Presented) -> String {
+    let token = presented.token();
+    // Gates before version 0.7 take `FENCE REPORT` for a wrong token, so the right one must follow.
+    let mut commands = format!(
+        "{SKIP}FENCE REPORT ON\r\n{ASK_FOR_OUTAGES}{SKIP}FENCE {token} {}\r\n",
+        presented.labels()
+    );
+    // Gates before version 0.3 refuse the long form, and take this one. Newer ones keep the labels, because the
+    // token is the same.
+    if presented.list().is_none() {
+        commands += &format!("{SKIP}FENCE {token}\r\n");
+    }
+    commands
+}
+
 fn kind(name: &str, words: usize) -> Kind {
     if let Some(name) = SUBSCRIPTIONS
         .iter()
@@ -198,6 +211,7 @@ pub(super) const SUBSCRIPTIONS: [&str; 6] = [
     "ssubscribe",
     "sunsubscribe",
 ];
+pub(super) const ASK_FOR_OUTAGES: &str = "CLIENT REPLY SKIP\r\nFENCE REPORT OUTAGES\r\n";
 const SKIP: &str = "CLIENT REPLY SKIP\r\n";
 /// The commands that change no key. All others count as writes.
 static READS: LazyLock<HashSet<&str>> = LazyLock::new(|| {

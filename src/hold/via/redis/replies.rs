@@ -3,6 +3,7 @@
 
 use super::cluster::Addresses;
 use super::commands::{Kind, Note, SUBSCRIPTIONS};
+use crate::clients::redis::OUTAGE_PUSH;
 use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request};
 use crate::hold::via::session::Session;
 use crate::report::Refusal;
@@ -99,6 +100,9 @@ impl Reader {
             self.is_known = true;
             return Disposition::Muted;
         }
+        if self.start.starts_with(OUTAGE_PUSH.as_bytes()) {
+            return self.report_outage(session);
+        }
         if !self.is_known
             && !self.start.starts_with(b"-FENCED ")
             && session.first_note(|note| note.has_token) == Some(true)
@@ -126,6 +130,20 @@ impl Reader {
         match note {
             Some(Note { is_muted: true, .. }) => Disposition::Muted,
             Some(_) | None => Disposition::Passes,
+        }
+    }
+
+    /// The gate refuses all commands that wait, and closes the connection. The job sees only that end.
+    fn report_outage(&mut self, session: &Session<'_, Note>) -> Disposition {
+        self.start.drain(..OUTAGE_PUSH.len());
+        if let Some(why) = self.refusal(None) {
+            while !session.is_idle() {
+                session.finish(Outcome::Refused(session.port.refused(why.clone(), false)));
+            }
+        }
+        match session.port.is_own() {
+            true => Disposition::Passes,
+            false => Disposition::Muted,
         }
     }
 
