@@ -13,6 +13,16 @@ fn services_keep_their_pools_and_lose_no_update_when_workers_pause() {
 }
 
 #[test]
+fn a_worker_of_celery_survives_restarts_of_redis_and_the_gate() {
+    run_suite("tests/pools/run.py", &["celery-restarts"]);
+}
+
+#[test]
+fn a_worker_of_rq_survives_restarts_of_redis_and_the_gate() {
+    run_suite("tests/pools/run.py", &["rq-restarts"]);
+}
+
+#[test]
 fn java_library_passes_its_lints_and_tests_as_a_jar() {
     run_suite("tests/libraries/java.py", &[]);
 }

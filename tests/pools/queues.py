@@ -11,7 +11,11 @@ import servers
 from programs import HERE, NODE_MODULES, PYTHON_PACKAGES
 
 # With `work`, a program appends the number of each job to the list `done`. With `add`, it adds a job for each line.
-QUEUES = {"celery": [sys.executable, HERE / "with_celery.py"], "bullmq": ["node", HERE / "with-bullmq.mjs"]}
+QUEUES = {
+    "celery": [sys.executable, HERE / "with_celery.py"],
+    "rq": [sys.executable, HERE / "with_rq.py"],
+    "bullmq": ["node", HERE / "with-bullmq.mjs"],
+}
 JOBS = 10
 
 
@@ -19,11 +23,9 @@ def check(site, name):
     site.need("redis", "gate")
     site.redis.delete("done")
     port = site.ports[servers.GATE_PORTS["redis"]]
-    variables = {"PATH": os.environ["PATH"], "PORT": str(port), "NODE_PATH": NODE_MODULES, "PYTHONPATH": PYTHON_PACKAGES}
-    variables["PYTHONPYCACHEPREFIX"] = PYTHON_PACKAGES / "compiled"
     with ExitStack() as stack:
         log = stack.enter_context((site.folder / f"{name}.log").open("w"))
-        options = {"cwd": site.folder, "env": variables, "stdin": subprocess.PIPE, "stdout": log, "stderr": log}
+        options = {"cwd": site.folder, "env": variables_for(port), "stdin": subprocess.PIPE, "stdout": log, "stderr": log}
         worker, producer = (servers.start(stack, [*QUEUES[name], role], **options) for role in ("work", "add"))
         holder = stack.enter_context(redis.Redis("127.0.0.1", port))
 
@@ -39,3 +41,9 @@ def check(site, name):
         wait_until_idle(JOBS)
     assert [int(job) for job in site.redis.lrange("done", 0, -1)] == list(range(JOBS))
     assert "FENCED" not in site.log(name), site.log(name)
+
+
+def variables_for(port):
+    variables = {"PATH": os.environ["PATH"], "PORT": str(port), "NODE_PATH": NODE_MODULES, "PYTHONPATH": PYTHON_PACKAGES}
+    variables["PYTHONPYCACHEPREFIX"] = PYTHON_PACKAGES / "compiled"
+    return variables

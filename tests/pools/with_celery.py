@@ -16,7 +16,7 @@ def note(job: int) -> None:
 
 
 if sys.argv[1] == "work":
-    app.worker_main(["worker", "--pool=solo"])
+    app.worker_main(["worker", "--pool=solo", *sys.argv[2:]])
 else:
     for line in sys.stdin:
         note.delay(int(line))

@@ -59,7 +59,7 @@ fn a_redis_that_hangs_is_an_outage_and_a_wrong_password_of_the_gate_is_none() {
     let file = server.folder.path().join("password");
     fs::write(&file, "wrong").unwrap();
     let credentials = format!(
-        "credentials: {{ password_file: {}, allow: [127.0.0.1] }}",
+        "credentials: {{ password_file: {}, allow: {{ cidr: [127.0.0.0/8] }} }}",
         file.display()
     );
     let gate = setup()

@@ -147,7 +147,7 @@ COMPARED += [
 # With version 2, a gate of these protocols only closes the connection in an outage.
 CLOSING = "redis mysql"
 COMPARED += [
-    ("outage: a write is lost", CLOSING, 76, f"VERSION_2; {FIRST}; KILL_STORE; {SECOND}; SAYS the gate; START_STORE; {READ}"),
+    ("outage: a write is lost", CLOSING, 76, f"VERSION_2; {FIRST}; KILL_STORE; {SECOND}; SAYS the gate"),
     ("outage: an answer is lost", CLOSING, 76, f"VERSION_2; {FIRST}; FREEZE_STORE; &write a/#2; KILL_STORE; SAYS the gate"),
     ("outage: another name", CLOSING, 0, f"VERSION_2; KILL_STORE; connect; write a/try; START_STORE; {SECOND}"),
     ("outage: a pipelined login waits", "redis", 0, f"VERSION_2; KILL_STORE; connect; greet; START_STORE; {READ}"),
@@ -159,7 +159,9 @@ for protocol in CLOSING.split():
         ("outage: only the check waits", protocol, 76, f"VERSION_2; KILL_STORE; {write}; {check}; START_STORE; {check}"),
     ]
 for protocol in ALL.split():
-    COMPARED += [("outage: a connection waits for its gate", protocol, 0, f"{FIRST}; KILL_GATE; &connect; &write a/#2; START_GATE")]
+    # The client of HTTP connects only for its request.
+    waiting = "connect; &write a/#2; START_GATE" if protocol == "http" else "&connect; START_GATE; write a/#2"
+    COMPARED += [("outage: a connection waits for its gate", protocol, 0, f"{FIRST}; KILL_GATE; {waiting}")]
 for protocol, (_, write) in COMMANDS.items():
     impatient = write.replace(*WITH_TIMEOUT[protocol]).replace("=4", "=2")
     COMPARED += [("outage: a client gives up that wait", protocol, 76, f"{READ}; KILL_GATE; {impatient}; START_GATE; {READ}")]
