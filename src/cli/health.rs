@@ -21,14 +21,19 @@ pub(super) struct Arguments {
     /// As --ready, but also fail if marks can't be saved, so that no new holder could begin.
     #[arg(long)]
     store: bool,
+    /// As --ready, but also succeed while the gate has no etcd and serves only SQL work that names no resource.
+    #[arg(long, conflicts_with_all = ["ready", "store"])]
+    unfenced: bool,
 }
 
 /// Succeeds if the gate is alive, or ready.
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let path = match (arguments.upstreams, arguments.store) {
         (true, true) => "/readyz?upstreams&store",
+        (true, false) if arguments.unfenced => "/readyz?upstreams&unfenced",
         (true, false) => "/readyz?upstreams",
         (false, true) => "/readyz?store",
+        (false, false) if arguments.unfenced => "/readyz?unfenced",
         (false, false) if arguments.ready => "/readyz",
         (false, false) => "/healthz",
     };

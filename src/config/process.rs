@@ -33,7 +33,9 @@ section! {
     /// fencegate's configuration.
     pub struct ProcessKeys = "the configuration" {
         /// The version of the configuration format. Both have the same keys. With 2, an HTTP store may take an hour for
-        /// its answer, and a gate with its marks in etcd is killed if it is paused past its lease.
+        /// its answer, and a gate with its marks in etcd is killed if it is paused past its lease. Clients of
+        /// Redis and MySQL see an outage as a lost connection, a stop waits for the sessions of holders, and with
+        /// active: all, SQL work that names no resource goes on without etcd.
         version: Version => "2",
         /// Where fencegate keeps its marks. A mark is the highest token that was seen for a resource.
         store: StoreKeys = "{}",
@@ -49,7 +51,8 @@ section! {
         /// lost answers delay the stop, unless this is 0s and the marks are not in etcd.
         drain_delay: Span = "1s",
         /// After drain_delay, a stop waits for writes that are in flight or in doubt, but no longer than
-        /// this. If some are left then, the next start treats the stop as a crash. If left out, it is the
+        /// this. If some are left then, the next start treats the stop as a crash. With version 2, it also waits
+        /// for transactions and the sessions of holders, so set this above your longest job. If left out, it is the
         /// largest settle_after plus 15s. Give systemd (TimeoutStopSec) or Kubernetes
         /// (terminationGracePeriodSeconds) more time than drain_delay and shutdown_timeout together.
         shutdown_timeout: Optional<Span> => "75s",

@@ -7,6 +7,8 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
+use super::session_state::SessionStates;
+
 /// How far a listener's stop has come. A listener keeps it when it gets a new gate.
 #[derive(Debug)]
 pub struct Phase {
@@ -20,6 +22,8 @@ pub struct Phase {
     told: Notify,
     /// Wakes tasks at the last step only.
     closing: Notify,
+    /// The sessions that a stop may have to wait for.
+    pub(crate) sessions: SessionStates,
 }
 
 impl Default for Phase {
@@ -31,6 +35,7 @@ impl Default for Phase {
             closed_ms: AtomicU64::new(0),
             told: Notify::new(),
             closing: Notify::new(),
+            sessions: SessionStates::default(),
         }
     }
 }
@@ -44,6 +49,13 @@ impl Phase {
     pub fn drain(&self) {
         self.draining.store(true, Ordering::SeqCst);
         self.told.notify_waiters();
+    }
+
+    /// Begins the drain, or takes it back.
+    pub(crate) fn set_draining(&self, is_draining: bool) {
+        if self.draining.swap(is_draining, Ordering::SeqCst) != is_draining {
+            self.told.notify_waiters();
+        }
     }
 
     /// From now on no new request is begun. Requests in flight are finished.

@@ -14,7 +14,7 @@ use super::core::{Cores, Id, Message};
 use super::succession::{One, may_share_data, successors};
 use crate::config::Listener;
 use crate::decide::rules::Fenced;
-use crate::gate::{AnyGate, GateContext, Phase, Siblings};
+use crate::gate::{AnyGate, GateContext, Phase, SessionState, Siblings};
 use crate::marks::keeper::CurrentKeeper;
 use crate::observe::Metrics;
 
@@ -289,15 +289,43 @@ impl Listeners {
         self.phases().for_each(|phase| phase.hurry());
     }
 
-    /// Takes no more connections, except those that the kernel has already taken. Then no connection begins
-    /// another request.
-    pub async fn close(&mut self) {
+    /// Takes the drain back while a long stop serves all clients, or begins it again.
+    pub fn set_draining(&self, is_draining: bool) {
+        for open in &self.open {
+            open.phase.set_draining(is_draining);
+        }
+    }
+
+    /// The open database and TCP sessions.
+    pub fn sessions(&self) -> Vec<Arc<SessionState>> {
+        self.phases().flat_map(|phase| phase.sessions.open()).collect()
+    }
+
+    /// Takes no more connections, except those that the kernel has already taken.
+    pub async fn stop_accepting(&mut self) {
         for socket in &self.sockets {
             let _nobody_left = socket.owner.send(None);
         }
         for socket in std::mem::take(&mut self.sockets) {
             let _it_can_only_end = socket.accepting.await;
         }
+    }
+
+    /// Undoes [`Listeners::stop_accepting`]. `all` are the present listeners.
+    ///
+    /// # Errors
+    /// The process can't listen on an address.
+    pub fn accept_again(&mut self, all: &[One]) -> Result<(), Failure> {
+        if self.sockets.is_empty() {
+            let fresh = self.listen_anew(all)?;
+            self.point_sockets(fresh);
+        }
+        Ok(())
+    }
+
+    /// Takes no more connections. Then no connection begins another request.
+    pub async fn close(&mut self) {
+        self.stop_accepting().await;
         self.phases().for_each(|phase| phase.close());
         self.cores.tell(|| Message::Close);
     }

@@ -5,10 +5,10 @@
 //! first request is always noticed.
 //!
 //! The stop has this order: say "not ready", and close each connection after its answer → wait for
-//! `drain_delay` → go on serving while long writes or doubts last → close the listeners → close idle
-//! connections → wait for requests in flight or in doubt → close the ledger, and note whether all was settled.
-//! After `drain_delay`, all this takes at most `shutdown_timeout`. If all gates are active, the listeners close
-//! right after `drain_delay`, because the other gates serve.
+//! `drain_delay` → with `version: 2`, wait for sessions → go on serving while long writes or doubts last → close the
+//! listeners → close idle connections → wait for requests in flight or in doubt → close the ledger, and note whether all was settled.
+//! After `drain_delay`, all this takes at most `shutdown_timeout`. While another active gate serves, this one takes
+//! no connection after `drain_delay`.
 
 mod accept;
 pub mod admin;
@@ -30,7 +30,9 @@ mod reload;
 mod roles;
 mod rollout;
 mod running;
+mod session_wait;
 mod signals;
+mod stop;
 mod store;
 mod succession;
 mod systemd;

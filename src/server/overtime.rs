@@ -1,11 +1,12 @@
 //! The *overtime* of a stop: while long work keeps this process alive, it goes on serving all clients.
 //!
 //! No other instance can serve before this one has ended its writes and doubts. If the listeners closed
-//! first, one long upload or one lost answer would stop all resources. With `store.active: all` there is no overtime.
+//! first, one long upload or one lost answer would stop all resources. While another active gate serves, there is none.
 //!
 //! The overtime has rounds. Each waits for the work that was under way at its beginning. It ends after a
 //! short round, because then the listeners can close without a long pause.
 
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use crate::gate::{Config, Phase};
@@ -30,15 +31,22 @@ pub struct Overtime {
 }
 
 impl Overtime {
-    /// Begins the first round. `is_shared` says whether other instances can own the store.
-    pub fn begin(keeper: &Keeper, config: &Config, is_shared: bool, now: Instant) -> Overtime {
-        let timeout = config.shutdown_timeout;
+    /// Begins the first round. `is_shared` says whether other instances can own the store. `left` is the rest of
+    /// `shutdown_timeout`.
+    pub fn begin(keeper: &Keeper, config: &Config, is_shared: bool, left: Range<Instant>) -> Overtime {
+        let now = left.start;
+        let timeout = left.end.saturating_duration_since(now);
+        let session_patience = match config.behaviour().stops_patiently {
+            // They have had their own wait.
+            true => Duration::ZERO,
+            false => Phase::session_patience(config.shutdown_timeout, config.settle_after_max()),
+        };
         let until = now + (timeout - RESERVE.min(timeout / 2));
         keeper.work.next_round();
         Overtime {
             deadline: now + timeout,
             until,
-            sessions_until: now + Phase::session_patience(timeout, config.settle_after_max()),
+            sessions_until: now + session_patience,
             waits_for_requests: !is_shared,
             round_began: now,
             round_until: until,

@@ -3,7 +3,7 @@
 use std::panic;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use tokio::runtime::Handle;
@@ -16,18 +16,18 @@ use super::files::{self, Shares};
 use super::listeners::Listeners;
 use super::naming::Naming;
 use super::note::Note;
-use super::overtime::{LONG, Overtime};
 use super::proof::Proof;
 use super::reload::{self, Watch};
 use super::roles::Roles;
 use super::signals::{Intent, Signals};
+use super::stop::Stop;
 use super::store::{Closer, Opened, without_memos};
 use super::systemd::Systemd;
 use super::tenure::Tenures;
 use super::{Failure, OnPause, Source, end_hold, probe};
 use crate::decide::rules::Forgetting;
+use crate::gate::Config;
 use crate::gate::upstream::limit_connections;
-use crate::gate::{Config, Phase};
 use crate::marks::keeper::CurrentKeeper;
 use crate::marks::ledger::SettleAfter;
 use crate::marks::watcher::Watcher;
@@ -358,26 +358,22 @@ impl Running {
             "stopping: new connections are taken until drain_delay is over; then requests under way may finish"
         );
         self.ready.store(false, Ordering::SeqCst);
-        self.probes.abort_all();
         self.listeners.drain();
+        self.probes.abort_all();
+        // An order to reload must not wait for the end of a long stop.
+        drop(self.reloads);
         self.systemd.stopping(drain_delay + shutdown_timeout).await;
-        if outcome.is_ok() {
-            tokio::select! {
-                () = tokio::time::sleep(drain_delay) => {}
-                () = signals.stop() => tracing::info!("second signal to stop: drain_delay ends now"),
-            }
-        }
-        let deadline = Instant::now() + shutdown_timeout;
-        // A gate with its own marks and without `drain_delay` takes no connection after the signal. If all gates are
-        // active, the others serve meanwhile, and nobody waits for a hand-over.
-        let has_overtime = outcome.is_ok()
-            && !self.config.are_all_active()
-            && (closer.is_shared() || !drain_delay.is_zero());
-        tokio::select! {
-            () = self.finish_work(has_overtime, deadline, closer) => {}
-            // The ledger will note that this was no clean stop.
-            () = signals.stop() => tracing::warn!("another signal to stop: no longer waiting for requests under way"),
-        }
+        let stop = Stop {
+            config: &self.config,
+            current_keeper: &self.current_keeper,
+            cores: &self.cores,
+            proof: &self.proof,
+            ready: &self.ready,
+            listeners: &mut self.listeners,
+            closer,
+            is_planned: outcome.is_ok(),
+        };
+        stop.run(signals).await;
         let cut = self.cores.connections();
         if cut > 0 {
             tracing::warn!(
@@ -400,61 +396,6 @@ impl Running {
         }
         outcome
     }
-
-    /// Closes the listeners, and waits until all work has ended, or until the deadline.
-    async fn finish_work(&mut self, has_overtime: bool, deadline: Instant, closer: &mut Closer) {
-        if has_overtime {
-            self.serve_overtime(closer.is_shared()).await;
-            self.listeners.hurry();
-        }
-        self.listeners.close().await;
-        let seal_at = has_overtime.then(|| Instant::now() + LAST_WRITES);
-        // The backend needs a moment to finish with an upload that is cut.
-        let cut_at = deadline - LAST_WRITES.min(self.config.shutdown_timeout / 4);
-        while Instant::now() < deadline {
-            let (keeper, now) = (self.current_keeper.get(), Instant::now());
-            let is_sealed = seal_at.is_some_and(|at| at <= now);
-            if is_sealed || cut_at <= now {
-                keeper.seal();
-            }
-            // Before the look at the keeper, because a connection that ends may leave a doubt.
-            let is_unused = self.cores.connections() == 0;
-            let is_settled = keeper.is_settled();
-            // A doubt that outlasts the deadline makes the stop unclean in any case.
-            let is_hopeless = keeper.in_flight() == 0
-                && now + keeper.doubts.settles_in() > deadline
-                && !self.proof.is_coming();
-            if is_settled || is_hopeless {
-                if is_unused {
-                    return;
-                }
-                if is_sealed {
-                    closer.hand_over(is_settled);
-                }
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-    }
-
-    /// Goes on serving while long work is under way. Load balancers have to know that, because no other
-    /// instance can be ready meanwhile.
-    async fn serve_overtime(&self, is_shared: bool) {
-        let begun = Instant::now();
-        let mut overtime = Overtime::begin(&self.current_keeper.get(), &self.config, is_shared, begun);
-        while overtime.goes_on(&self.current_keeper.get(), Instant::now()) {
-            if begun.elapsed() > LONG && !self.ready.swap(true, Ordering::SeqCst) {
-                let keeper = self.current_keeper.get();
-                tracing::info!(
-                    in_flight = keeper.in_flight(),
-                    in_doubt = keeper.in_doubt(),
-                    hold_ms = keeper.hold_left().as_millis(),
-                    "the stop waits for long requests, lost answers or the wait after a crash: this instance goes on serving meanwhile"
-                );
-            }
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-        self.ready.store(false, Ordering::SeqCst);
-    }
 }
 
 /// Once a second, logs a summary of the refusals and raises that were only counted.
@@ -476,8 +417,3 @@ async fn failed(tenures: &mut Option<JoinHandle<Failure>>) -> Failure {
         None => std::future::pending().await,
     }
 }
-
-/// How often a stop looks at the work under way.
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
-/// How long writes may take to reach their commit point after the overtime. Sessions end before that.
-const LAST_WRITES: Duration = Phase::MOMENT.saturating_add(Duration::from_millis(250));

@@ -13,7 +13,7 @@ use crate::decide::owner::take_over;
 use crate::decide::rules::{Kinds, Misfits};
 use crate::gate::Config;
 use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
-use crate::marks::ledger::etcd::{Agent, Event, Login, Settings};
+use crate::marks::ledger::etcd::{Agent, Event, Health, Login, Settings};
 use crate::marks::ledger::file::FileLedger;
 use crate::marks::ledger::memory::MemoryLedger;
 use crate::marks::ledger::{Found, FoundId, Ledger, MarksId, MemoError, Memos, SettleAfter};
@@ -145,7 +145,7 @@ pub fn open(config: &Config, on_pause: OnPause, metrics: &Arc<Metrics>) -> Resul
         .events
         .ownership(Role::Active, "the store belongs to this instance alone");
     Ok(Opened {
-        current_keeper: CurrentKeeper::with_memos(keeper, Arc::new(memos)),
+        current_keeper: CurrentKeeper::of_store(keeper, Arc::new(memos), Health::default()),
         shared: None,
         settle_after: longest,
     })
@@ -217,7 +217,11 @@ fn share(
         tell,
     )?;
     Ok(Opened {
-        current_keeper: CurrentKeeper::with_memos(Keeper::vacant(Arc::clone(metrics)), agent.memos()),
+        current_keeper: CurrentKeeper::of_store(
+            Keeper::vacant(Arc::clone(metrics)),
+            agent.memos(),
+            agent.health(),
+        ),
         shared: Some((Arc::new(agent), events)),
         settle_after,
     })

@@ -4,6 +4,7 @@
 mod destinations;
 mod lock_names;
 mod own_protocol;
+mod patient_stop;
 mod paused_store;
 mod preface;
 mod random_sessions;

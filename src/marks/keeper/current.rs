@@ -11,14 +11,16 @@ use super::{Issuers, Keeper};
 use crate::base::per_thread::{Apart, PerThread};
 use crate::decide::rules::Forgetting;
 use crate::marks::ledger::Memos;
+use crate::marks::ledger::etcd::Health;
 
 /// The present keeper. Another keeper may replace it.
 #[derive(Debug)]
-pub struct CurrentKeeper(
-    ArcSwap<PerThread<LocalKeeper>>,
-    Mutex<Arc<Forgetting>>,
-    Arc<Memos>,
-);
+pub struct CurrentKeeper {
+    keeper: ArcSwap<PerThread<LocalKeeper>>,
+    forgetting: Mutex<Arc<Forgetting>>,
+    memos: Arc<Memos>,
+    etcd: Health,
+}
 
 /// A reference to a keeper. Its count belongs to one thread, so requests of two cores don't meet there.
 pub type LocalKeeper = Arc<Apart<Arc<Keeper>>>;
@@ -27,33 +29,39 @@ impl CurrentKeeper {
     /// Starts with this keeper.
     #[must_use]
     pub fn new(keeper: Arc<Keeper>) -> Arc<CurrentKeeper> {
-        CurrentKeeper::with_memos(keeper, Arc::new(Memos::in_memory()))
+        CurrentKeeper::of_store(keeper, Arc::new(Memos::in_memory()), Health::default())
     }
 
-    /// The same for a store that keeps memos.
-    pub(crate) fn with_memos(keeper: Arc<Keeper>, memos: Arc<Memos>) -> Arc<CurrentKeeper> {
-        Arc::new(CurrentKeeper(
-            ArcSwap::new(for_each_thread(&keeper)),
-            Mutex::default(),
+    /// The same, with the parts of the store that outlast a keeper.
+    pub(crate) fn of_store(keeper: Arc<Keeper>, memos: Arc<Memos>, etcd: Health) -> Arc<CurrentKeeper> {
+        Arc::new(CurrentKeeper {
+            keeper: ArcSwap::new(for_each_thread(&keeper)),
+            forgetting: Mutex::default(),
             memos,
-        ))
+            etcd,
+        })
+    }
+
+    /// What is known about etcd and the other gates.
+    pub(crate) fn etcd(&self) -> &Health {
+        &self.etcd
     }
 
     /// The memos, which all keepers of the process share.
     pub(crate) fn memos(&self) -> &Arc<Memos> {
-        &self.2
+        &self.memos
     }
 
     /// The present keeper. Its flights stay with it when another keeper replaces it.
     #[must_use]
     pub fn get(&self) -> Arc<Keeper> {
-        Arc::clone(&self.0.load().mine().0)
+        Arc::clone(&self.keeper.load().mine().0)
     }
 
     /// The same, for code that runs with each request.
     #[must_use]
     pub fn local(&self) -> LocalKeeper {
-        Arc::clone(self.0.load().mine())
+        Arc::clone(self.keeper.load().mine())
     }
 
     /// Sets the lock services for this keeper and all later ones. It must run on the same thread as
@@ -64,7 +72,7 @@ impl CurrentKeeper {
 
     /// Says which marks go, for this keeper and all later ones.
     pub(crate) fn forget_by(&self, rules: Forgetting) {
-        let mut present = self.1.lock();
+        let mut present = self.forgetting.lock();
         *present = Arc::new(rules);
         let keeper = self.get();
         keeper.sweeper.forget_by(&keeper, &present);
@@ -74,9 +82,9 @@ impl CurrentKeeper {
     pub fn replace(&self, keeper: Arc<Keeper>) {
         keeper.issuers.set(self.get().issuers.get());
         keeper.cases().set_provers(self.get().cases().provers());
-        let rules = self.1.lock();
+        let rules = self.forgetting.lock();
         keeper.sweeper.forget_by(&keeper, &rules);
-        self.0.swap(for_each_thread(&keeper)).mine().0.retire();
+        self.keeper.swap(for_each_thread(&keeper)).mine().0.retire();
     }
 }
 

@@ -129,8 +129,9 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
     } else {
         PAUSE_MAX
     };
+    let text = (!holder.only_disconnects(refusal.reason)).then_some(&*text);
     drop((holder, dialect));
-    let _in_time = timeout(patience, last.deliver(client, reason, &text)).await;
+    let _in_time = timeout(patience, last.deliver(client, reason, text)).await;
 }
 
 /// What the reader of the last answers tells the future that cancels statements.

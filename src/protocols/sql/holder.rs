@@ -1,6 +1,7 @@
 //! The client of a session as the fences see it: its rule, its resources and its tokens.
 
 mod admit;
+mod outage;
 mod record;
 mod report;
 mod scope;
@@ -13,6 +14,7 @@ use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout_at};
 
+pub(super) use self::outage::Keepers;
 use self::record::FirstRecord;
 pub(super) use self::record::Record;
 use super::identity::{ProofState, Remote};
@@ -26,7 +28,7 @@ use crate::decide::rules::{FieldValue, Missing, Rules, Scope, Sender};
 use crate::gate::admission::{self, Refusal, ask, asks_of};
 use crate::gate::upstream::{Conn, Use};
 use crate::gate::{
-    CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, read_proxy_header,
+    CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, TrackedSession, read_proxy_header,
 };
 use crate::marks::keeper::{Busy, Cut, Flight, Keeper, SessionWatch, Work};
 use crate::net::{Alarm, Stream};
@@ -48,7 +50,10 @@ pub struct Holder<'k, D: Dialect> {
     open: OpenSession<Settings<D::Options>>,
     /// The session keeps this while the server runs a statement that earlier rules didn't fence.
     loose_before: Option<Earlier<D>>,
+    /// The first of `keepers`.
     keeper: &'k Arc<Keeper>,
+    keepers: &'k Keepers,
+    pub(super) tracked: TrackedSession,
     pub(super) origin: Origin,
     cert: Option<ClientCert>,
     login: Login,
@@ -79,7 +84,7 @@ struct Earlier<D: Dialect> {
 impl<'k, D: Dialect> Holder<'k, D> {
     pub(super) fn new(
         current_gate: CurrentGate<Database<D>>,
-        keeper: &'k Arc<Keeper>,
+        keepers: &'k Keepers,
         peer: SocketAddr,
     ) -> Self {
         let serving = current_gate.get();
@@ -92,10 +97,12 @@ impl<'k, D: Dialect> Holder<'k, D> {
             remote: Remote::default(),
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
             open: serving.gate.sessions.open(),
+            tracked: serving.gate.phase.sessions.track(&serving.gate.listener),
             loose_before: None,
             current_gate,
             serving,
-            keeper,
+            keeper: &keepers.first,
+            keepers,
             origin: Origin::at(peer),
             cert: None,
             login: Login::default(),
@@ -284,6 +291,11 @@ impl<'k, D: Dialect> Holder<'k, D> {
         let account = self.rule().map(|rule| rule.user_for_server(&self.login));
         self.stated
             .set_login(account.as_ref().unwrap_or(&self.login.user));
+        // The first login comes here under both scopes.
+        if !self.is_per_transaction() {
+            self.tracked
+                .describe(self.origin.client(), &self.stated, &self.claims);
+        }
     }
 
     fn claims_of(&self, login: &Login) -> Claims {

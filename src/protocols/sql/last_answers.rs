@@ -62,8 +62,8 @@ impl<C: Conversation> LastAnswers<C> {
         }
     }
 
-    /// Sends the answers, and the error as soon as the client would read it.
-    pub async fn deliver(mut self, mut client: ClientLink, reason: Reason, text: &str) -> Option<()> {
+    /// Sends the answers, and the error as soon as the client would read it. Without a `text`, there is no error.
+    pub async fn deliver(mut self, mut client: ClientLink, reason: Reason, text: Option<&str>) -> Option<()> {
         if let Some(failure) = self.failure.take() {
             self.bytes.truncate(failure.len);
             self.seen = failure.seen;
@@ -74,6 +74,9 @@ impl<C: Conversation> LastAnswers<C> {
             .await
             .ok()?;
         let error = loop {
+            let Some(text) = text else {
+                break Vec::new();
+            };
             if self.seen.is_receiving() || self.seen.activity() == Activity::Closing {
                 break Vec::new();
             }

@@ -32,6 +32,7 @@ use std::sync::atomic::AtomicBool;
 use tokio::net::TcpStream;
 
 pub use self::holder::Holder;
+use self::holder::Keepers;
 pub use self::link::{ClientLink, End, Link, read_server, send_server};
 pub(crate) use self::names::{SessionNames, check_login, not_read, shown};
 pub use self::session::Screened;
@@ -52,6 +53,9 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
     const WORD: &'static str;
     /// See [`Protocol::ABOUT`].
     const ABOUT: &'static str;
+    /// Whether the gate has errors that all clients take for a lost connection.
+    #[doc(hidden)]
+    const HAS_OUTAGE_ERRORS: bool = true;
 
     /// The keys of a listener.
     type Keys: Section;
@@ -247,8 +251,8 @@ impl<D: Dialect> Protocol for Database<D> {
     async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, peer: SocketAddr, idle: Arc<Idle>) {
         // Nothing is in flight during the login: a stop may end the connection at any moment.
         idle.rest();
-        let keeper = current_gate.get().gate.current_keeper.get();
-        let mut holder = Holder::new(current_gate, &keeper, peer);
+        let keepers = Keepers::new(current_gate.get().gate.current_keeper.get());
+        let mut holder = Holder::new(current_gate, &keepers, peer);
         let Some(client) = Box::pin(holder.accept(socket)).await else {
             return;
         };

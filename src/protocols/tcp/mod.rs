@@ -28,7 +28,7 @@ use crate::config::{Configured, Listener, Reader};
 use crate::decide::rules::{Scratch, TcpRule};
 use crate::gate::admission::{self, Refusal};
 use crate::gate::upstream::{Amiss, Pool};
-use crate::gate::{self, Asked, CurrentGate, Origin, Protocol};
+use crate::gate::{self, Asked, CurrentGate, Origin, Protocol, TrackedSession};
 use crate::net::Stream;
 use crate::observe::statement::Stated;
 use crate::observe::{Decisions, events};
@@ -119,6 +119,7 @@ struct Subject<'a> {
     scratch: Scratch,
     /// Who the preface says the client is.
     stated: Stated,
+    tracked: TrackedSession,
 }
 
 async fn serve(gate: &Arc<Gate>, pool: &Pool, socket: TcpStream, peer: SocketAddr, idle: &Idle) {
@@ -127,6 +128,7 @@ async fn serve(gate: &Arc<Gate>, pool: &Pool, socket: TcpStream, peer: SocketAdd
     if gate.phase.is_closed() {
         return;
     }
+    let tracked = gate.phase.sessions.track(&gate.listener);
     let mut who = Origin::at(peer);
     let opened = Opening::read(gate, socket, &mut who).await;
     if !idle.wake() {
@@ -141,6 +143,7 @@ async fn serve(gate: &Arc<Gate>, pool: &Pool, socket: TcpStream, peer: SocketAdd
                 who,
                 scratch,
                 stated: Stated::default(),
+                tracked,
             };
             subject.serve(opening).await;
         }

@@ -137,7 +137,7 @@ fn router(admin: Admin) -> Router {
 /// Answers 200 as long as writes can be admitted. A store that fails counts only with `?store`: writes with the highest
 /// token go on. A listener without a primary counts only with `?upstreams`: the others go on. The wait after a crash
 /// changes nothing, because only raises have to wait, and another instance could not help. A role counts until its first keys
-/// have come, and later only with `?upstreams`.
+/// have come, and later only with `?upstreams`. With `?unfenced`, the lease doesn't count if SQL work can go on without it.
 async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Response {
     let (mut code, mut body) = readiness(&admin);
     let options = query.as_deref().unwrap_or_default().split('&');
@@ -146,6 +146,9 @@ async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Respon
             .clone()
             .any(|option| option.split('=').next() == Some(name))
     };
+    if asks("unfenced") && !asks("store") && serves_unfenced(&admin) {
+        code = StatusCode::OK;
+    }
     if asks("upstreams") && body["upstreams"] == "failing" {
         code = StatusCode::SERVICE_UNAVAILABLE;
     }
@@ -159,6 +162,17 @@ async fn readyz(State(admin): State<Admin>, RawQuery(query): RawQuery) -> Respon
         }
     }
     (code, Json(body)).into_response()
+}
+
+/// Whether SQL work that names no resource is served, with or without the lease.
+fn serves_unfenced(admin: &Admin) -> bool {
+    let gates = admin.gates.load();
+    gates
+        .iter()
+        .any(|(listener, _)| listener.behaviour.serves_unfenced_without_etcd)
+        && admin.current_keeper.etcd().belongs_to_crew()
+        && admin.ready.load(Ordering::SeqCst)
+        && upstreams::have_had_keys(admin)
 }
 
 /// Why no mark could be saved now.

@@ -12,6 +12,7 @@ mod all;
 mod cluster;
 mod failure;
 mod floors;
+mod health;
 mod history;
 mod jobs;
 mod leases;
@@ -43,10 +44,11 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 
 pub use self::adopt::{Adopted, Reader, View, adopt};
-use self::all::{CrewState, Link};
+use self::all::Link;
 pub(crate) use self::all::{Member, MemberState, Objection, Pending as PendingChange};
 use self::cluster::Cluster;
 use self::failure::Failure;
+pub(crate) use self::health::Health;
 use self::jobs::{Caller, Job, Pending};
 use self::leases::Leases;
 use self::lifecycle::Lifecycle;
@@ -171,11 +173,8 @@ pub struct Status {
 pub struct Agent {
     cluster: Arc<Cluster>,
     status: Arc<Mutex<Status>>,
-    /// Only if all instances are active.
-    crew_state: Option<Arc<CrewState>>,
-    barred: Arc<Mutex<Option<String>>>,
+    health: Health,
     memos: Arc<Memos>,
-    probe: Arc<Probe>,
     spaces: Arc<Spaces>,
     stop: watch::Sender<bool>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -237,16 +236,19 @@ impl Agent {
             if cluster.settings.endpoints.len() > 1 {
                 tokio::task::spawn_local(route::prefer_quick_members(Arc::clone(&cluster)));
             }
+            tokio::task::spawn_local(Arc::clone(&probe).watch_silence(Arc::clone(&cluster)));
             tokio::task::spawn_local(probe.run(cluster));
             Box::pin(lifecycle.run()).await;
         })?;
         Ok(Agent {
             cluster,
             status,
-            crew_state,
-            barred,
+            health: Health {
+                probe,
+                crew_state,
+                barred,
+            },
             memos: Arc::new(memos),
-            probe,
             spaces,
             stop,
             thread: Mutex::new(Some(thread)),
@@ -264,12 +266,16 @@ impl Agent {
 
     /// Why etcd would not take a write now. The answer is at most some seconds old.
     pub(crate) fn why_unwritable(&self) -> Option<String> {
-        self.probe.trouble()
+        self.health.probe.trouble()
     }
 
     /// The database of the member that is nearest to its quota.
     pub(crate) fn space(&self) -> Option<Space> {
         self.spaces.fullest()
+    }
+
+    pub(crate) fn health(&self) -> Health {
+        self.health.clone()
     }
 
     /// The memos of the prefix.
@@ -279,13 +285,14 @@ impl Agent {
 
     /// The gates of the prefix, as this one has last heard. `None` if only one is active at a time.
     pub(crate) fn members(&self) -> Option<Vec<Member>> {
-        Some(self.crew_state.as_ref()?.members.lock().clone())
+        Some(self.health.crew_state.as_ref()?.members.lock().clone())
     }
 
     /// The first `limit` changes of marks that wait for an active gate, of resources whose names start with `prefix`. It
     /// blocks the thread for at most two seconds, and gives none if etcd doesn't answer.
     pub(crate) fn pending(&self, prefix: &str, limit: usize) -> Vec<PendingChange> {
         let crew_state = self
+            .health
             .crew_state
             .as_ref()
             .filter(|_| self.cluster.trouble().is_none());
@@ -296,7 +303,7 @@ impl Agent {
 
     /// Why this instance stands by, if another one keeps it from serving in its own mode.
     pub(crate) fn why_standing_by(&self) -> Option<String> {
-        self.barred.lock().clone()
+        self.health.barred.lock().clone()
     }
 
     /// Tells the other active gates how this one names resources. `objection` judges the rules of each of them. While
@@ -305,7 +312,8 @@ impl Agent {
     /// # Errors
     /// Why the rules must not be used.
     pub(crate) fn declare(&self, rules: String, objection: Objection) -> Result<(), String> {
-        self.crew_state
+        self.health
+            .crew_state
             .as_ref()
             .map_or(Ok(()), |crew_state| crew_state.declare(rules, objection))
     }

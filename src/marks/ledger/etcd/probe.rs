@@ -1,7 +1,8 @@
-//! Finds out whether etcd would take a write of this instance, also while no client needs one. No decision about a
-//! fence depends on it.
+//! Finds out whether etcd would take a write of this instance, also while no client needs one. No write is
+//! admitted because of it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use etcd_client::{Compare, CompareOp, Txn, TxnOp};
@@ -13,20 +14,30 @@ use super::history::History;
 use super::route::Route;
 use super::settings::DEADLINE;
 
-/// The latest outcome, and when it came.
-#[derive(Default)]
-pub(super) struct Probe(Mutex<Option<(Result<(), Failure>, Instant)>>);
+#[derive(Default, Debug)]
+pub(super) struct Probe {
+    /// The latest outcome, and when it came.
+    latest: Mutex<Option<(Result<(), Failure>, Instant)>>,
+    /// The time since any member's last answer. It grows in ticks, so that a pause of this process doesn't count.
+    silence: Mutex<Duration>,
+    is_silent: AtomicBool,
+}
 
 impl Probe {
     /// Why etcd takes no write, if it takes none.
     pub(super) fn trouble(&self) -> Option<String> {
-        match &*self.0.lock() {
+        match &*self.latest.lock() {
             None => Some("etcd has not answered yet".to_owned()),
             Some((Err(failure), _)) => Some(failure.to_string()),
             Some((Ok(()), at)) => {
                 (at.elapsed() > SILENCE_MAX).then(|| format!("etcd has not answered for {SILENCE_MAX:?}"))
             }
         }
+    }
+
+    /// Whether no member has answered for longer than an election takes.
+    pub(super) fn is_silent(&self) -> bool {
+        self.is_silent.load(Ordering::Relaxed)
     }
 
     /// Never returns.
@@ -36,7 +47,7 @@ impl Probe {
             let mut outcome = Ok(());
             route.follow();
             for _ in cluster.order() {
-                outcome = Box::pin(write_nothing(&cluster, route.at())).await;
+                outcome = self.ask(&cluster, route.at()).await;
                 match &outcome {
                     Err(failure) if !failure.is_of_the_cluster() => route.skip(),
                     Ok(()) | Err(_) => break,
@@ -45,9 +56,39 @@ impl Probe {
             if outcome.is_ok() {
                 route.keep();
             }
-            *self.0.lock() = Some((outcome, Instant::now()));
+            *self.latest.lock() = Some((outcome, Instant::now()));
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    /// Measures etcd's silence. Never returns.
+    ///
+    /// An election loses requests, and [`Probe::run`] waits long for each. So while an answer is overdue, this asks
+    /// one member after the other, and waits for none.
+    pub(super) async fn watch_silence(self: Arc<Self>, cluster: Arc<Cluster>) {
+        // After its time for each member, a request fails in any case.
+        let all_deadlines: Duration = cluster.order().map(|_| DEADLINE).sum();
+        let limit = SILENCE_MAX.min(PAUSE + all_deadlines);
+        for at in (0..cluster.settings.endpoints.len()).cycle() {
+            tokio::time::sleep(TICK).await;
+            let mut silence = self.silence.lock();
+            self.is_silent.store(*silence >= limit, Ordering::Relaxed);
+            *silence += TICK;
+            if *silence > OVERDUE {
+                let (probe, cluster) = (Arc::clone(&self), Arc::clone(&cluster));
+                // It ends within `DEADLINE`.
+                tokio::task::spawn_local(async move { probe.ask(&cluster, at).await });
+            }
+        }
+    }
+
+    async fn ask(&self, cluster: &Cluster, at: usize) -> Result<(), Failure> {
+        let outcome = Box::pin(write_nothing(cluster, at)).await;
+        if !matches!(outcome, Err(Failure::Unreachable(_))) {
+            *self.silence.lock() = Duration::ZERO;
+            self.is_silent.store(false, Ordering::Relaxed);
+        }
+        outcome
     }
 }
 
@@ -62,5 +103,7 @@ async fn write_nothing(cluster: &Cluster, at: usize) -> Result<(), Failure> {
 }
 
 const PAUSE: Duration = Duration::from_secs(1);
+const TICK: Duration = Duration::from_millis(250);
+const OVERDUE: Duration = Duration::from_secs(2);
 /// Long enough for the pause, and to skip one member that hangs.
 const SILENCE_MAX: Duration = Duration::from_secs(4);

@@ -56,6 +56,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             by: Actor::Client(self.origin.client()),
             stated: &self.stated,
         };
+        let silence = self.etcd_silence();
         let entered = {
             let mut entering = pin!(admission::enter(
                 self.keeper,
@@ -74,7 +75,12 @@ impl<'k, D: Dialect> Holder<'k, D> {
             });
             match at_once {
                 Some(entered) => entered?,
-                None => entering.await?,
+                // If the silence wins, the raise goes on without the transaction.
+                None => tokio::select! {
+                    biased;
+                    entered = entering => entered?,
+                    refusal = silence => return Err(refusal.into()),
+                },
             }
         };
         if let Some(observed) = &entered.observed {

@@ -90,7 +90,13 @@ impl<D: Dialect> Holder<'_, D> {
         };
         let session = Session { upstream, identity };
         let recording = self.keeper.record(session, listener.upstream.settle_after, begun);
-        let Ok(Ok(recorded)) = timeout(RECORD_MAX, recording).await else {
+        // A record that is given up is erased. With one active gate, it doesn't need etcd's answer.
+        let recorded = tokio::select! {
+            biased;
+            recorded = timeout(RECORD_MAX, recording) => recorded,
+            refusal = self.etcd_silence(), if self.keeper.fences.is_one_of_several => return Err(refusal.into()),
+        };
+        let Ok(Ok(recorded)) = recorded else {
             let detail = "the session could not be recorded, so nothing was sent; try again";
             return Err(End::new(Reason::StoreUnavailable, detail));
         };

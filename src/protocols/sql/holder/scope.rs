@@ -33,7 +33,7 @@ impl<D: Dialect> Holder<'_, D> {
         if self.rule().is_some_and(|rule| rule.has_any_token(&self.login)) {
             self.object(Refusal::new(Reason::NotAllowed, TOKEN_IN_LOGIN))?;
         }
-        match self.claims.is_enforced() && !self.keeper.is_owner() {
+        match self.claims.is_enforced() && !self.keeper.is_owner() && !self.outlives_lease() {
             true => Err(self.not_owner()),
             false => Ok(()),
         }

@@ -36,7 +36,11 @@ pub async fn log_in(
     };
     client
         .end_login(opened, |refusal| {
-            error(packets.to_client, &holder.refuse(refusal))
+            let text = holder.refuse(refusal);
+            match holder.only_disconnects(refusal.reason) {
+                true => Vec::new(),
+                false => error(packets.to_client, &text),
+            }
         })
         .await
 }

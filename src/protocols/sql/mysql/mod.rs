@@ -86,6 +86,7 @@ pub struct Options {
 impl Dialect for Mysql {
     const WORD: &'static str = "mysql";
     const ABOUT: &'static str = "Clients speak the protocol of MySQL and MariaDB. Each command is fenced.";
+    const HAS_OUTAGE_ERRORS: bool = false;
 
     type Keys = MysqlKeys;
     type Options = Options;

@@ -1,7 +1,7 @@
 //! What a session waits for when it can't move anything, and for how long.
 
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::{RELEASE_EVERY, Session};
 use crate::base::Reason;
@@ -17,12 +17,13 @@ impl<D: Dialect> Session<'_, D> {
             return Poll::Ready(Err(refusal.into()));
         }
         let gate = self.holder.gate();
-        let patience = || match is_at_rest && self.is_flushed() {
-            true => Duration::ZERO,
-            false => gate.session_patience(),
-        };
-        let stop_at = gate.phase.closed_at().map(|since| since + patience());
-        if stop_at.is_some_and(|at| at <= Instant::now()) {
+        let owes_nothing = is_at_rest && self.is_flushed();
+        self.holder.tracked.set_at_rest(owes_nothing);
+        let stop_at = gate
+            .phase
+            .closed_at()
+            .map(|since| since + gate.session_patience());
+        if owes_nothing && self.holder.is_stopping() || stop_at.is_some_and(|at| at <= Instant::now()) {
             return Poll::Ready(Err(End::new(
                 Reason::Draining,
                 "this listener is stopping; connect again",

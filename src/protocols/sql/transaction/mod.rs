@@ -139,12 +139,14 @@ pub(crate) async fn relay<D: Transactional>(session: &mut Session<'_, D>) -> End
     if !session.holder.is_per_transaction() {
         return session.run().await;
     }
+    let outlives_lease = session.holder.outlives_lease();
     let mut transactions = Transactions {
         transaction: Transaction::new(&session.holder),
         before_outbox: None,
         preface_len: 0,
         skipped: 0,
-        lapse: session.holder.lapse_waiter(),
+        lapse: session.holder.lapse_waiter().filter(|_| !outlives_lease),
+        outlives_lease,
     };
     Box::pin(session.run_as(&mut transactions)).await
 }
@@ -158,6 +160,8 @@ struct Transactions<C> {
     /// So many of the client's next bytes are thrown away.
     skipped: usize,
     lapse: Option<LapseWaiter>,
+    /// Only a transaction that names a resource needs the gate's lease.
+    outlives_lease: bool,
 }
 
 impl<D: Transactional> Relay<D> for Transactions<D::Conversation> {
@@ -260,6 +264,9 @@ impl<C: Conversation> Transactions<C> {
             Box::pin(self.take_new_rules(session)).await?;
         }
         let is_bound = self.transaction.is_bound();
+        if self.outlives_lease && !is_bound {
+            session.holder.follow_tenure()?;
+        }
         if D::ADMITS_AT_REST && !is_bound && !self.flush(session)? {
             return Ok(false);
         }

@@ -33,7 +33,7 @@ impl<C: Conversation> Transactions<C> {
         let End::Refused(refusal) = &end else {
             return Err(end);
         };
-        let is_stopping = session.holder.gate().phase.is_closed();
+        let is_stopping = session.holder.is_stopping();
         if !is_ordinary(refusal) || is_stopping || session.has_quit || !self.take_back(session) {
             return Err(end);
         }

@@ -62,6 +62,11 @@ impl Session<'_, '_> {
                 (self.watch, self.watched_as) = (Some(flight.watch()), committed);
             }
         }
+        let is_at_rest = self.resting && self.outbox.is_empty() && self.reply.is_empty();
+        self.subject.tracked.set_at_rest(is_at_rest);
+        if is_at_rest && !self.stopped && self.subject.tracked.must_close_at_rest() {
+            return self.late(Late::Stopping);
+        }
         if self.resting {
             self.outbox.rest();
             self.reply.rest();

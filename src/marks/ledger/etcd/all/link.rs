@@ -26,6 +26,7 @@ pub(crate) struct Member {
     pub(crate) version: String,
     pub(crate) since_ms: u64,
     pub(crate) is_this: bool,
+    pub(crate) is_stopping: bool,
     pub(crate) state: MemberState,
 }
 
@@ -69,11 +70,28 @@ pub(in crate::marks::ledger::etcd) struct CrewState {
     pub(super) declared: Mutex<(Option<Declared>, Option<WeakUnboundedSender<Order>>)>,
     /// See [`Sessions::keep`].
     pub(super) keeps_sessions: AtomicBool,
+    /// The process was told to stop.
+    pub(super) is_stopping: AtomicBool,
     /// For each resource whose change waits, what it waits for.
     pub(super) waits: Mutex<HashMap<Arc<str>, String>>,
 }
 
 impl CrewState {
+    /// See [`crate::marks::ledger::etcd::Health::announce_stop`].
+    pub(in crate::marks::ledger::etcd) fn announce_stop(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+        if let Some(orders) = self
+            .declared
+            .lock()
+            .1
+            .as_ref()
+            .and_then(WeakUnboundedSender::upgrade)
+        {
+            // This wakes the writer.
+            let _is_over = orders.send(Order::Reconsider);
+        }
+    }
+
     /// See [`crate::marks::ledger::etcd::Agent::pending`].
     pub(in crate::marks::ledger::etcd) fn pending(&self, prefix: &str, limit: usize) -> Option<Vec<Pending>> {
         let orders = self.declared.lock().1.as_ref()?.upgrade()?;

@@ -54,6 +54,11 @@ impl Record {
         }
     }
 
+    pub(super) fn note_stop(&mut self) {
+        self.is_new |= !self.gate.stopping;
+        self.gate.stopping = true;
+    }
+
     pub(super) fn describe(&mut self, reaches: Vec<Reach>) {
         for mut reach in reaches {
             if json(&self.about.reaches).len() + json(&reach).len() > REACHES_BYTES_MAX {

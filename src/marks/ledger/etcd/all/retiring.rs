@@ -276,6 +276,7 @@ fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
             version: gate.value.version.clone(),
             since_ms: gate.value.since_ms,
             is_this: *id == member.id,
+            is_stopping: gate.value.stopping,
             state,
         }
     };

@@ -121,6 +121,9 @@ pub(super) struct GateValue {
     /// The record stands for an owner that was active alone, and has recorded no uses.
     #[serde(default)]
     pub uses_all: bool,
+    /// The gate was told to stop. It is only a hint for other gates that stop, and gates before 0.9.0 ignore it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopping: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, Debug)]
@@ -146,6 +149,7 @@ impl GateValue {
             owner_ttl_ms: ms_up(owner_ttl),
             settle_after_ms: ms_up(settle_after),
             uses_all: false,
+            stopping: false,
         }
     }
 

@@ -101,6 +101,9 @@ impl TransactionWriter {
             }
             self.take_queued().await;
             self.seats.listen();
+            if self.member.crew_state.is_stopping.load(Ordering::SeqCst) {
+                self.record.note_stop();
+            }
             self.record.cover(self.member.cluster.settings.settle_after.get());
             if has_come(self.due()) || has_come(self.seats.leaves.look_at()) {
                 let age = self.member.keeper().and_then(|keeper| keeper.leave_early());

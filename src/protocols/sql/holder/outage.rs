@@ -1,0 +1,127 @@
+//! What a session does while etcd or its server is away, or its gate stops.
+//!
+//! Work that names no resource meets no fence, so it needs no lease. A pooled session with such work can therefore
+//! outlive its gate's tenure, and then goes on with the next keeper. Each fenced flight still asks its own keeper.
+
+use std::future::pending;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use super::Holder;
+use crate::base::Reason;
+use crate::decide::rules::verdict::Verdict;
+use crate::gate::admission::Refusal;
+use crate::marks::keeper::Keeper;
+use crate::protocols::sql::Dialect;
+use crate::protocols::sql::link::End;
+
+/// A session's keeper, and the later ones. The session borrows from them, so they stay until its end.
+#[derive(Debug)]
+pub(in crate::protocols::sql) struct Keepers {
+    pub(super) first: Arc<Keeper>,
+    later: OnceLock<Box<Keepers>>,
+    earlier: usize,
+}
+
+impl Keepers {
+    pub fn new(first: Arc<Keeper>) -> Keepers {
+        Keepers {
+            first,
+            later: OnceLock::new(),
+            earlier: 0,
+        }
+    }
+
+    fn followed_by(&self, next: Arc<Keeper>) -> &Keepers {
+        self.later.get_or_init(|| {
+            Box::new(Keepers {
+                earlier: self.earlier + 1,
+                ..Keepers::new(next)
+            })
+        })
+    }
+}
+
+impl<D: Dialect> Holder<'_, D> {
+    /// Whether the session goes on without the lease. Ask it only between two transactions.
+    pub(in crate::protocols::sql) fn outlives_lease(&self) -> bool {
+        let gate = self.gate();
+        gate.listener.behaviour.serves_unfenced_without_etcd
+            && self.claims.verdict() == Verdict::Pass
+            && gate.current_keeper.etcd().belongs_to_crew()
+    }
+
+    /// Changes to the keeper of the present tenure. The session must not be under any fence.
+    ///
+    /// # Errors
+    /// The other gates keep this one from serving.
+    pub(in crate::protocols::sql) fn follow_tenure(&mut self) -> Result<(), End> {
+        if self.keeper.is_owner() {
+            return Ok(());
+        }
+        let current_keeper = &self.gate().current_keeper;
+        if self.is_enforced() && !current_keeper.etcd().belongs_to_crew() {
+            return Err(self.not_owner());
+        }
+        let latest = current_keeper.get();
+        if latest.is_owner() && self.keepers.earlier < TENURES_MAX {
+            self.keepers = self.keepers.followed_by(latest);
+            self.keeper = &self.keepers.first;
+            // Each keeper counts its own cases.
+            self.proof_state.seen = 0;
+        }
+        Ok(())
+    }
+
+    /// Ends when a transaction should not wait for the marks any longer. Other work waits for its pooled connection.
+    pub(super) fn etcd_silence(&self) -> impl Future<Output = Refusal> + use<D> {
+        let serving = self.is_per_transaction().then(|| Arc::clone(&self.serving));
+        async move {
+            let Some(serving) = serving else {
+                return pending().await;
+            };
+            while !serving.gate.current_keeper.etcd().is_silent() {
+                tokio::time::sleep(LOOK_AGAIN).await;
+            }
+            Refusal::new(
+                Reason::StoreUnavailable,
+                "etcd doesn't answer, so nothing was sent; try again",
+            )
+        }
+    }
+
+    /// Whether a stop ends the session as soon as it is at rest.
+    pub(in crate::protocols::sql) fn is_stopping(&self) -> bool {
+        self.gate().phase.is_closed() || self.tracked.must_close_at_rest()
+    }
+
+    /// Whether the client only loses its connection when the session ends for this reason, and gets no error.
+    pub(in crate::protocols::sql) fn only_disconnects(&self, reason: Reason) -> bool {
+        let is_outage = match reason {
+            Reason::UpstreamUnreachable
+            | Reason::UpstreamFailed
+            | Reason::UpstreamTimeout
+            | Reason::NotOwner => true,
+            Reason::Draining => self.is_stopping(),
+            Reason::StaleToken
+            | Reason::MissingToken
+            | Reason::MalformedToken
+            | Reason::StepTooLarge
+            | Reason::UnknownToken
+            | Reason::WrongLock
+            | Reason::NotAllowed
+            | Reason::StoreUnavailable
+            | Reason::Overloaded
+            | Reason::UnmatchedWrite
+            | Reason::BadRequest
+            | Reason::AmbiguousPath
+            | Reason::MethodOverride
+            | Reason::UpgradeRefused => false,
+        };
+        is_outage && !D::HAS_OUTAGE_ERRORS && self.gate().listener.behaviour.disconnects_in_outages
+    }
+}
+
+/// This bounds the memory of old keepers. After so many changes, the session's next fenced transaction ends it.
+const TENURES_MAX: usize = 16;
+const LOOK_AGAIN: Duration = Duration::from_millis(100);

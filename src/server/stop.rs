@@ -1,0 +1,205 @@
+//! The waits of a stop, from the signal until all work has ended. Another signal ends the present wait.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use super::core::Cores;
+use super::listeners::Listeners;
+use super::overtime::{LONG, Overtime};
+use super::proof::Proof;
+use super::session_wait::SessionWait;
+use super::signals::Signals;
+use super::store::Closer;
+use crate::gate::{Config, Phase};
+use crate::marks::keeper::CurrentKeeper;
+use crate::observe::paced;
+
+/// The parts of the process that a stop needs. The listeners drain already, and the gate is not ready.
+pub struct Stop<'a> {
+    pub config: &'a Config,
+    pub current_keeper: &'a CurrentKeeper,
+    pub cores: &'a Cores,
+    pub proof: &'a Proof,
+    pub ready: &'a AtomicBool,
+    pub listeners: &'a mut Listeners,
+    pub closer: &'a mut Closer,
+    /// A signal has asked for the stop, and nothing has failed.
+    pub is_planned: bool,
+}
+
+impl Stop<'_> {
+    pub async fn run(mut self, signals: &mut Signals) {
+        self.current_keeper.etcd().announce_stop();
+        let is_hurried = self.is_planned && !self.wait_for_drain_delay(signals).await;
+        let deadline = Instant::now() + self.config.shutdown_timeout;
+        let mut sessions = None;
+        if self.is_planned && self.config.behaviour().stops_patiently {
+            sessions = Some(self.wait_for_sessions(is_hurried, signals).await);
+        }
+        tokio::select! {
+            () = self.finish_work(sessions, deadline) => {}
+            // The ledger will note that this was no clean stop.
+            () = signals.stop() => tracing::warn!("another signal to stop: no longer waiting for requests under way"),
+        }
+    }
+
+    /// False if a signal has ended the delay.
+    async fn wait_for_drain_delay(&self, signals: &mut Signals) -> bool {
+        let signal = tokio::time::timeout(self.config.drain_delay, signals.stop()).await;
+        if signal.is_ok() {
+            tracing::info!("second signal to stop: drain_delay ends now");
+        }
+        signal.is_err()
+    }
+
+    async fn wait_for_sessions(&mut self, is_hurried: bool, signals: &mut Signals) -> SessionWait {
+        if self.does_another_gate_serve() {
+            self.listeners.stop_accepting().await;
+        }
+        let mut wait = SessionWait::begin(self.listeners.sessions(), self.config.shutdown_timeout);
+        if is_hurried {
+            wait.give_up();
+        }
+        // Neither branch loses anything.
+        tokio::select! {
+            () = self.serve_during(&mut wait) => {}
+            () = signals.stop() => {
+                tracing::info!("another signal to stop: no longer waiting for sessions");
+                wait.give_up();
+            }
+        }
+        self.set_ready(false);
+        wait
+    }
+
+    /// The wait can take hours, and other gates come and go. New clients are served here while no other gate does that.
+    async fn serve_during(&mut self, wait: &mut SessionWait) {
+        let begun = Instant::now();
+        let mut accepts_until = begun;
+        let mut log_at = begun;
+        while wait.goes_on(LOOK_AGAIN).await {
+            let now = Instant::now();
+            if now < begun + LONG {
+                continue;
+            }
+            let is_needed = !self.does_another_gate_serve() && self.accept_again();
+            self.set_ready(is_needed);
+            if is_needed {
+                accepts_until = now + self.config.drain_delay;
+            } else if accepts_until <= now {
+                self.listeners.stop_accepting().await;
+                wait.close_at_rest();
+            }
+            if log_at <= now {
+                wait.log_awaited();
+                log_at = now + LOG_EVERY;
+            }
+        }
+    }
+
+    fn does_another_gate_serve(&self) -> bool {
+        match self.config.behaviour().stops_patiently {
+            true => self.current_keeper.etcd().does_another_gate_serve(),
+            false => self.config.are_all_active(),
+        }
+    }
+
+    /// False if that has failed.
+    fn accept_again(&mut self) -> bool {
+        let accepts = self.listeners.accept_again(&self.config.listeners);
+        if let Err(error) = &accepts {
+            paced!(warn, %error, "no other gate serves, but this one can't take new connections again");
+        }
+        accepts.is_ok()
+    }
+
+    fn set_ready(&self, is_ready: bool) {
+        self.ready.store(is_ready, Ordering::SeqCst);
+        self.listeners.set_draining(!is_ready);
+    }
+
+    /// Closes the listeners, and waits until all work has ended, or until the deadline.
+    async fn finish_work(&mut self, sessions: Option<SessionWait>, deadline: Instant) {
+        // A gate with its own marks and without `drain_delay` has no overtime. If another gate serves, nobody waits for
+        // a hand-over.
+        let has_overtime = self.is_planned
+            && !self.does_another_gate_serve()
+            && (self.closer.is_shared() || !self.config.drain_delay.is_zero())
+            && self.accept_again();
+        if has_overtime {
+            self.serve_overtime(deadline).await;
+            self.listeners.hurry();
+        }
+        if let Some(earlier) = sessions {
+            self.listeners.stop_accepting().await;
+            let mut wait = earlier.for_newcomers(self.listeners.sessions());
+            while wait.goes_on(LOOK_AGAIN).await {}
+            wait.log_unfinished();
+            self.listeners.hurry();
+        }
+        self.listeners.close().await;
+        self.wait_until_settled(has_overtime, deadline).await;
+    }
+
+    async fn wait_until_settled(&mut self, has_overtime: bool, deadline: Instant) {
+        let seal_at = has_overtime.then(|| Instant::now() + LAST_WRITES);
+        // The backend needs a moment to finish with an upload that is cut.
+        let cut_at = deadline - LAST_WRITES.min(self.config.shutdown_timeout / 4);
+        while Instant::now() < deadline {
+            let (keeper, now) = (self.current_keeper.get(), Instant::now());
+            let is_sealed = seal_at.is_some_and(|at| at <= now);
+            if is_sealed || cut_at <= now {
+                keeper.seal();
+            }
+            // Before the look at the keeper, because a connection that ends may leave a doubt.
+            let is_unused = self.cores.connections() == 0;
+            let is_settled = keeper.is_settled();
+            // A doubt that outlasts the deadline makes the stop unclean in any case.
+            let is_hopeless = keeper.in_flight() == 0
+                && now + keeper.doubts.settles_in() > deadline
+                && !self.proof.is_coming();
+            if is_settled || is_hopeless {
+                if is_unused {
+                    return;
+                }
+                if is_sealed {
+                    self.closer.hand_over(is_settled);
+                }
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// Goes on serving while long work is under way. Load balancers have to know that, because no other
+    /// instance can be ready meanwhile.
+    async fn serve_overtime(&self, deadline: Instant) {
+        let is_shared = self.closer.is_shared();
+        let begun = Instant::now();
+        let mut overtime = Overtime::begin(
+            &self.current_keeper.get(),
+            self.config,
+            is_shared,
+            begun..deadline,
+        );
+        while overtime.goes_on(&self.current_keeper.get(), Instant::now()) {
+            if begun.elapsed() > LONG && !self.ready.swap(true, Ordering::SeqCst) {
+                let keeper = self.current_keeper.get();
+                tracing::info!(
+                    in_flight = keeper.in_flight(),
+                    in_doubt = keeper.in_doubt(),
+                    hold_ms = keeper.hold_left().as_millis(),
+                    "the stop waits for long requests, lost answers or the wait after a crash: this instance goes on serving meanwhile"
+                );
+            }
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        self.ready.store(false, Ordering::SeqCst);
+    }
+}
+
+/// How often a stop looks at the work under way.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+/// How long writes may take to reach their commit point after the overtime. Sessions end before that.
+const LAST_WRITES: Duration = Phase::MOMENT.saturating_add(Duration::from_millis(250));
+/// How often the log says whom a stop waits for.
+const LOG_EVERY: Duration = Duration::from_secs(60);
