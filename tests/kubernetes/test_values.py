@@ -128,6 +128,20 @@ def the_grace_period_outlasts_the_longest_stop(_):
 
 
 @test()
+def the_readiness_probe_asks_for_the_chosen_form(_):
+    def probe(keys, **more):
+        found = objects(render(values(config=etcd("a") | {"version": 2, "admin": keys}, **more)))
+        return pod_of(found)["spec"]["containers"][0]["readinessProbe"]
+
+    assert probe({})["httpGet"]["path"] == "/readyz"
+    with_certificates = {"tls": TLS | {"client_ca_file": "/secrets/tls/ca.crt"}}
+    for form, path in {"ready": "/readyz", "store": "/readyz?store", "unfenced": "/readyz?unfenced"}.items():
+        assert probe({}, readiness=form)["httpGet"]["path"] == path
+        options = {"healthOptions": ["--ca-file", "/secrets/tls/ca.crt"]}
+        assert f"--{form}" in probe(with_certificates, readiness=form, admin=options)["exec"]["command"]
+
+
+@test()
 def only_what_a_reload_can_t_take_changes_the_pod(_):
     plain = pod_of(objects(render(values())))
     for given in [values(listener(rule={"resource": "x"})), values(config={"log": {"level": "debug"}})]:
@@ -145,6 +159,8 @@ def wrong_values_are_refused_with_their_cure(_):
     for given, cure in [
         ({"replicas": 2}, "Set config.store.kind to etcd"),
         ({"replica": 2}, "replica"),
+        ({"readiness": "always"}, "unfenced"),
+        (values(config=etcd("a") | {"version": 1}, readiness="unfenced"), "needs config.version 2"),
         ({"image": {"repository": "r:5000/fencegate:1"}}, "image.tag"),
         ({"volume": {"accessMode": "ReadWriteMany"}}, "ReadWriteOnce"),
         ({"config": {"listener": []}}, "listener"),

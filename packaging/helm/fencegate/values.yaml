@@ -61,6 +61,12 @@ checkBeforeUpgrade: true
 # While no gate is ready, lets one upgrade both restart the gates and rename resources. If they ran 0.6.0 or older, old tokens then pass.
 renameWhileDown: false
 
+# Until when a gate that has lost etcd gets new connections. Kubernetes can't fall back to gates that aren't ready.
+#   ready      until its lease ends. If all gates lose etcd, nobody can connect after owner_ttl
+#   store      for about 7 s. If all gates lose etcd, nobody can connect after that, not even a present holder
+#   unfenced   always, so that SQL work without a lock goes on. If one gate loses etcd, its share of the locked work fails
+readiness: ready
+
 # If left out, drain_delay and shutdown_timeout together, and 5 more.
 terminationGracePeriodSeconds: null
 

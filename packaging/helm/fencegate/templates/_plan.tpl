@@ -26,6 +26,9 @@ Reads the values, and gives as JSON what the other templates need:
 {{- range list "store" "ports" "grace" "leases" -}}
   {{- include (print "fencegate.plan." .) (list $plan $) -}}
 {{- end -}}
+{{- if and (eq (toString .Values.readiness) "unfenced") (or (not $plan.etcd) (eq (toString $config.version) "1")) -}}
+  {{- fail "readiness: unfenced needs config.version 2 and the marks in etcd. Set both, or remove this value" -}}
+{{- end -}}
 {{- $fixed := list $config.store $config.admin (($config.log).format | default "text") -}}
 {{- /* With etcd, another version needs a restart. */ -}}
 {{- if and $plan.etcd (ne (toString $config.version) "1") }}{{ $fixed = append $fixed (toString $config.version) }}{{ end -}}

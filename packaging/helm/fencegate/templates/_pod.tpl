@@ -131,12 +131,14 @@ volumeMounts:
 {{/* A third argument says whether it asks for readiness. The kubelet has no client certificate, and checks none. */}}
 {{- define "fencegate.probe" -}}
 {{- $plan := index . 0 }}{{ $options := (index . 1).Values.admin.healthOptions }}{{ $ready := index . 2 -}}
+{{- $form := (index . 1).Values.readiness | default "ready" -}}
+{{- $path := ternary "/readyz" (quote (print "/readyz?" $form)) (eq $form "ready") -}}
 {{- $tls := $plan.config.admin.tls -}}
 {{- if ($tls).client_ca_file -}}
 {{- $command := list "/usr/local/bin/fencegate" "health" "--admin" (printf "https://127.0.0.1:%d" (int $plan.adminPort)) -}}
-exec: { command: {{ concat $command (ternary (list "--ready") list $ready) $options | toJson }} }
+exec: { command: {{ concat $command (ternary (list (print "--" $form)) list $ready) $options | toJson }} }
 {{- else -}}
-httpGet: { path: {{ ternary "/readyz" "/healthz" $ready }}, port: admin, scheme: {{ ternary "HTTP" "HTTPS" (empty $tls) }} }
+httpGet: { path: {{ ternary $path "/healthz" $ready }}, port: admin, scheme: {{ ternary "HTTP" "HTTPS" (empty $tls) }} }
 {{- end }}
 timeoutSeconds: 5
 {{- end -}}
