@@ -69,6 +69,8 @@ def cron_job():
     guide.run(JOB2, "fencegate verify")
     assert sh(JOB1, f". ./job.env; {steps.verify}").endswith("and so is a direct one with this login\n")
     with_both_timers(guide)
+    guide.run(GATE, "shutdown_timeout")
+    guide.run(JOB1, "--ttl 5m")
     guide.assert_all_used()
     for job, code in [("true", 76), ("false", 1)]:
         assert attempt(JOB1, ". ./job.env; " + steps.hold.replace("./job", job)).returncode == code
@@ -77,7 +79,7 @@ def cron_job():
     with_a_paused_holder(steps.hold)
     os.environ.update(AWS_ACCESS_KEY_ID="shop", LOCK_URL="postgres://job@store/app_locks")
     sh(JOB1, named("shop", "AWS_ENDPOINT_URL_S3=http://store:9000 DATABASE_URL=postgres://shop@store/app ./job"))
-    assert sh(STORE, f"{PSQL} app", "TABLE runs").split() == ["job1", "job2", "timer", "next", "shop"]
+    assert sh(STORE, f"{PSQL} app", "TABLE runs").split() == ["job1", "job2", "timer", "job1", "next", "shop"]
     assert sh(STORE, f"{PSQL} app", "SELECT tablename FROM pg_tables WHERE schemaname = 'public'") == "runs\n"
     assert sh(GATE, "mc find store/reports") == "store/reports/today\n"
 
