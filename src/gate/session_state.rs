@@ -1,5 +1,7 @@
 //! The database and TCP sessions of a listener, as a stop sees them: who they are, and whether they could be closed
 //! without harm. No fence depends on this, and a stop looks again and again, so the flags need no ordering.
+//!
+//! A transaction of Redis that waits for its client counts as a session that is never at rest.
 
 use std::net::IpAddr;
 use std::ops::Deref;

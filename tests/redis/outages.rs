@@ -126,10 +126,23 @@ fn the_wait_after_a_crash_is_an_outage_but_our_libraries_get_its_reason() {
 }
 
 #[test]
+fn a_stop_waits_for_an_open_transaction() {
+    let (server, mut gate) = start_with(setup());
+    let mut client = Client::holder(&gate, 5);
+    client.ask("MULTI");
+    assert_eq!(client.ask("SET orders:1 a"), "+QUEUED");
+    gate.signal(libc::SIGTERM);
+    gate.wait_for_log("the stop waits for a session");
+    says(&client.ask("EXEC"), &["OK"]);
+    assert!(gate.wait().success());
+    assert_eq!(server.client().ask("GET orders:1"), "a");
+}
+
+#[test]
 fn a_stop_disconnects_waiting_clients_and_waits_for_none() {
     let (server, mut gate) = start_with(setup().listener("unmatched: { writes: pass }"));
     let mut clients = Vec::new();
-    for command in ["PING", "MULTI", "SUBSCRIBE quiet"] {
+    for command in ["PING", "SUBSCRIBE quiet"] {
         clients.push_mut(Client::holder(&gate, 5)).ask(command);
     }
     for command in [

@@ -75,7 +75,7 @@ pub(super) async fn serve(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<()
             return Poll::Ready(Err(End::Lost(Reason::UpstreamTimeout)));
         }
         if is_resting {
-            relay.env.rest();
+            relay.rest();
         }
         Poll::Pending
     })

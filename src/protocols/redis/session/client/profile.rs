@@ -2,6 +2,7 @@
 
 use crate::decide::rules::redis::{Identity, Place, RedisRules};
 use crate::decide::rules::verdict::{Claims, Objection};
+use crate::gate::TrackedSession;
 use crate::gate::upstream::Use;
 use crate::observe::statement::Stated;
 use crate::protocols::redis::credentials::LoggedIn;
@@ -49,6 +50,8 @@ pub struct Transaction {
     has_commands: bool,
     /// One of the commands could block if it stood outside a transaction.
     pub may_block: bool,
+    /// Lets a stop wait for the transaction. One that arrives whole never has this.
+    pub(crate) tracked: Option<TrackedSession>,
     fences: usize,
 }
 

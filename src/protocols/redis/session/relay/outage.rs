@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Relay;
 use crate::base::Reason;
 use crate::clients::redis::OUTAGE_PUSH;
+use crate::decide::rules::verdict::Claims;
 use crate::gate::Phase;
 use crate::protocols::redis::error_reply::ErrorReply;
 use crate::protocols::redis::session::End;
@@ -52,6 +53,30 @@ impl Relay<'_> {
         let keeper = self.env.keeper;
         let resource = error.refusal.resource.as_deref();
         resource.is_some_and(|name| !keeper.hold_left().is_zero() || keeper.awaited(name).is_some())
+    }
+
+    /// The session waits for its client. If a transaction is open, a stop waits for its end.
+    #[inline]
+    pub fn rest(&mut self) {
+        self.env.rest();
+        if self
+            .profile
+            .transaction
+            .as_ref()
+            .is_some_and(|open| open.tracked.is_none())
+        {
+            self.track_transaction();
+        }
+    }
+
+    #[cold]
+    fn track_transaction(&mut self) {
+        let gate = self.env.gate;
+        let tracked = gate.phase.sessions.track(&gate.listener);
+        tracked.describe(self.env.peer.ip, &self.profile.stated(), &Claims::default());
+        if let Some(open) = &mut self.profile.transaction {
+            open.tracked = Some(tracked);
+        }
     }
 
     /// Whether a stop lets no further command begin. A pipeline gets a moment to finish, because some libraries repeat

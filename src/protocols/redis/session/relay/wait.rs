@@ -62,7 +62,7 @@ impl Relay<'_> {
                 _ => Poll::Pending,
             };
         if is_resting {
-            self.env.rest();
+            self.rest();
         }
         let wake_on = match self.waits_for_new_rules() {
             true => WakeOn::Nothing,
