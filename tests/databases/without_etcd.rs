@@ -66,13 +66,20 @@ fn only_work_without_a_resource_goes_on(db: &Database) {
     unlocked.run("COMMIT");
     used.run(&insert(3));
     connect().run(&insert(4));
-    for named in [db.present("a", 33), db.present("b", 34), db.set("resource", "a")] {
-        needs_the_lease(
-            db,
-            &mut connect(),
-            &format!("BEGIN; {named}; {}; COMMIT", insert(0)),
-        );
+    let named = [db.present("a", 33), db.present("b", 34), db.set("resource", "a")];
+    let named = named.map(|named| format!("BEGIN; {named}; {}; COMMIT", insert(0)));
+    needs_the_lease(db, &mut unlocked, &named[0]);
+    // A new connection has found no ready gate, so it stays for some seconds.
+    for sql in &named {
+        let mut new = connect();
+        db.refuses(new.ask(sql), "not-owner");
+        new.run("ROLLBACK");
     }
+    let mut new = connect();
+    wait_until("the end of a new connection", || {
+        assert!(new.ask(&named[0]).is_err());
+        new.ask("ROLLBACK").is_err()
+    });
 
     way.set(Mode::Pass);
     wait_until("the lease", || is_ready(&gate, "?store"));

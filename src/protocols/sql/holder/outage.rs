@@ -51,12 +51,16 @@ impl<D: Dialect> Holder<'_, D> {
             && gate.current_keeper.etcd().belongs_to_crew()
     }
 
+    pub(in crate::protocols::sql) fn has_lease(&self) -> bool {
+        self.keeper.is_owner()
+    }
+
     /// Changes to the keeper of the present tenure. The session must not be under any fence.
     ///
     /// # Errors
     /// The other gates keep this one from serving.
     pub(in crate::protocols::sql) fn follow_tenure(&mut self) -> Result<(), End> {
-        if self.keeper.is_owner() {
+        if self.has_lease() {
             return Ok(());
         }
         let current_keeper = &self.gate().current_keeper;

@@ -9,6 +9,7 @@ mod state;
 
 use std::future::poll_fn;
 use std::task::Poll;
+use std::time::Instant;
 
 use tokio::time::timeout;
 
@@ -147,6 +148,7 @@ pub(crate) async fn relay<D: Transactional>(session: &mut Session<'_, D>) -> End
         skipped: 0,
         lapse: session.holder.lapse_waiter().filter(|_| !outlives_lease),
         outlives_lease,
+        began_without_lease: (outlives_lease && !session.holder.has_lease()).then(Instant::now),
     };
     Box::pin(session.run_as(&mut transactions)).await
 }
@@ -162,6 +164,8 @@ struct Transactions<C> {
     lapse: Option<LapseWaiter>,
     /// Only a transaction that names a resource needs the gate's lease.
     outlives_lease: bool,
+    /// When the session began, if the gate had no lease then.
+    began_without_lease: Option<Instant>,
 }
 
 impl<D: Transactional> Relay<D> for Transactions<D::Conversation> {

@@ -2,6 +2,8 @@
 //!
 //! If one of these steps is not possible, the session ends as it would under `scope: session`.
 
+use std::time::Duration;
+
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -34,7 +36,9 @@ impl<C: Conversation> Transactions<C> {
             return Err(end);
         };
         let is_stopping = session.holder.is_stopping();
-        if !is_ordinary(refusal) || is_stopping || session.has_quit || !self.take_back(session) {
+        let keeps_session =
+            is_ordinary(refusal) || refusal.reason == Reason::NotOwner && self.stays_without_lease(session);
+        if !keeps_session || is_stopping || session.has_quit || !self.take_back(session) {
             return Err(end);
         }
         let mut failure = Failure {
@@ -88,6 +92,14 @@ impl<C: Conversation> Transactions<C> {
         let failure = (lasts || is_owed).then_some(failure);
         self.transaction.refuse(&mut session.holder, failure, lasts);
         Ok(())
+    }
+
+    /// `not-owner` ends a session, so that its pool looks for a ready gate. But a session that has just come to a gate
+    /// without a lease has found none. A login for each refused transaction would only load the server.
+    fn stays_without_lease<D: Transactional<Conversation = C>>(&self, session: &Session<'_, D>) -> bool {
+        self.began_without_lease.is_some_and(|at| at.elapsed() < STAY_MIN)
+            && !session.has_fences()
+            && session.holder.gate().current_keeper.etcd().belongs_to_crew()
     }
 
     /// Adds the statement in the client's next `len` bytes to a refusal for a missing token. A driver may have sent it
@@ -191,4 +203,5 @@ fn is_ordinary(refusal: &Refusal) -> bool {
     }
 }
 
+const STAY_MIN: Duration = Duration::from_secs(5);
 const NEEDS_TOKEN: &str = "present the token first in the transaction, or list a statement that changes no data under harmless_statements";
