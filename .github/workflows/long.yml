@@ -52,6 +52,7 @@ jobs:
           - { suite: kubernetes }
           - { suite: oracle }
           - { suite: bare, setup: --image }
+          - { suite: outages }
           - { suite: bad-days-10min, setup: --peers }
           - { suite: chaos-10min }
           - { suite: fuzz-30s-each, setup: --demo, nightly: true }
@@ -101,3 +102,4 @@ jobs:
             target/suites/runs/*/*.log
             target/tmp/chaos
             target/tmp/clusters-logs
+            target/tmp/outages-logs

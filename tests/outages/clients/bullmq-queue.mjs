@@ -1,0 +1,24 @@
+// With `work`, a worker of BullMQ. With `add`, a producer that adds a job for each line of its input.
+
+import { createRequire } from "node:module";
+import { createInterface } from "node:readline";
+
+const load = createRequire(import.meta.url);
+const bullmq = load("bullmq");
+const Redis = load("ioredis");
+const connection = { url: process.env.URL };
+
+if (process.argv[2] === "add") {
+  for await (const id of createInterface({ input: process.stdin })) {
+    const queue = new bullmq.Queue("jobs", { connection });
+    await queue.add(id, {});
+    await queue.close();
+  }
+} else {
+  const store = new Redis(connection.url).on("error", console.error);
+  const worker = new bullmq.Worker("jobs", (job) => store.rpush("writes", job.name), { connection });
+  worker.on("completed", (job) => console.log(`done|${job.name}`));
+  worker.on("failed", (job, error) => console.log(`done|${job.name}|${error.name}|${error.message}`));
+  worker.on("error", console.error);
+  process.on("SIGTERM", () => worker.close().then(() => process.exit()));
+}

@@ -1,0 +1,29 @@
+"""The scenes, in the order of the table. A scene's function plays one side on the stage that it gets."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import NamedTuple
+
+from . import burst, pools, restarts, workers
+
+
+class Scene(NamedTuple):
+    event: str
+    play: Callable
+
+
+SCENES = {
+    "workers-redis-restarts": Scene(f"Redis restarts, and is down for {workers.DOWN_SECONDS} s", workers.redis_restarts),
+    "workers-gate-restarts": Scene("The only gate restarts; HAProxy reloads", workers.gate_restarts),
+    "mysql-down": Scene(f"MariaDB is down for {pools.MYSQL_DOWN_SECONDS} s", pools.mysql_is_down),
+    "psql-two-gates": Scene("Two gates restart in turn under a job; HAProxy reloads", partial(restarts.under_psql, gates=2)),
+    "dump-two-gates": Scene("Two gates restart in turn under a dump; HAProxy reloads", partial(restarts.under_dump, gates=2)),
+    "psql-one-gate": Scene("The only gate restarts under a job; HAProxy reloads", partial(restarts.under_psql, gates=1)),
+    "dump-one-gate": Scene("The only gate restarts under a dump; HAProxy reloads", partial(restarts.under_dump, gates=1)),
+    "between-connections": Scene("The only gate restarts between two connections; HAProxy reloads", restarts.between_connections),
+    "etcd-away": Scene(f"etcd is away for {pools.AWAY_SECONDS} s", pools.etcd_is_away),
+    "etcd-lost-by-one": Scene(f"One of two gates loses etcd for {pools.LOST_SECONDS} s", pools.one_gate_loses_etcd),
+    "etcd-hangs": Scene(f"etcd hangs for {pools.HANG_SECONDS} s", pools.etcd_hangs),
+    "etcd-election": Scene("The leader of etcd is killed", pools.etcd_elects),
+    "burst": Scene(f"{burst.READERS} readers come at once", burst.readers_come),
+}

@@ -1,0 +1,109 @@
+"""Gates restart under a job of PostgreSQL. Behind a gate, the job runs under `hold --strict`."""
+
+import time
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+import fronts
+import psycopg
+from daemons import start_etcd
+from databases import Database, insert
+from harness import POSTGRES_PROGRAMS
+from jobs import AnsweringJob, Job
+from load import ClientError
+
+PSQL = f'{POSTGRES_PROGRAMS}/psql -XqAt -v ON_ERROR_STOP=1 "$URL"'
+PSQL_SECONDS, PSQL_STATEMENTS = 12, 4
+DUMP_SECONDS, DUMP_TABLES = 20, 40
+# A table is larger than a pipe, so pg_dump can't run ahead of its reader.
+TABLE_ROWS = 200
+RULE = {"match": {"database": "shop"}, "resource": "work/{user}", "token": {"startup_option": "fencegate.token"}}
+
+
+def under_psql(stage, gates):
+    shop = Shop(stage, gates)
+    job = shop.start_job(AnsweringJob, f"exec {PSQL}")
+    client = stage.client(f"psql for {PSQL_SECONDS} s, with idle gaps", partial(send_insert, job), job)
+    shop.restart_under(client, PSQL_STATEMENTS, PSQL_SECONDS)
+    stage.check_store(shop.database.written())
+
+
+def under_dump(stage, gates):
+    """An attempt reads one table of the dump."""
+    shop = Shop(stage, gates)
+    for number in range(1 + DUMP_TABLES):
+        shop.database.execute(f"CREATE TABLE bulk{number} AS SELECT repeat('x', 1000) FROM generate_series(1, {TABLE_ROWS})")
+    job = shop.start_job(Job, f'exec {POSTGRES_PROGRAMS}/pg_dump --table "bulk*" "$URL"')
+    client = stage.client(f"`pg_dump` for {DUMP_SECONDS} s", lambda _: read_table(job), job)
+    # It ends by itself after its last table.
+    job.may_end = True
+    shop.restart_under(client, DUMP_TABLES, DUMP_SECONDS)
+    stage.check_store(shop.database.written(), [shop.new_holders])
+
+
+def between_connections(stage):
+    shop = Shop(stage, gates=1)
+    # The answer comes when psql has ended, so no connection is open between two attempts.
+    job = shop.start_job(AnsweringJob, f'while read -r sql; do answer=$({PSQL} -c "$sql") || exit; echo "$answer"; done')
+    client = stage.client("a script with a psql for each statement", partial(send_insert, job), job)
+    client.attempt()
+    with stage.event(), shop.front.restarting():
+        client.start(0.2)
+        # The next psql must come before the gate is back.
+        time.sleep(1)
+    job.finish()
+    stage.check_store(shop.database.written())
+    stage.must_have_no_errors([client])
+
+
+class Shop:
+    """Each user has its own resource. The stale holder has the job's user."""
+
+    def __init__(self, stage, gates):
+        self.stage, self.database = stage, Database("postgres")
+        [self.etcd] = start_etcd()
+        listener = self.database.listener(RULE)
+        if gates == 1:
+            self.front = fronts.one_gate(stage, [listener], shutdown_timeout="10m")
+        else:
+            self.front = fronts.two_gates(stage, listener, [[self.etcd.url]] * gates, shutdown_timeout="10m")
+        stage.stale_holder(partial(self.write, self.database.user))
+
+    def url(self, user):
+        return f"postgresql://{user}:secret@127.0.0.1:{self.front.ports['sql']}/shop"
+
+    def write(self, user, token, write_id):
+        with psycopg.connect(self.url(user), options=f"-c fencegate.token={token}") as connection:
+            connection.execute(insert(write_id))
+
+    def start_job(self, kind, script):
+        return kind("job", ["sh", "-c", script], self.url(self.database.user), self.etcd if self.stage.has_gate else None)
+
+    def restart_under(self, client, steps, seconds):
+        stage = self.stage
+        client.attempt()
+        self.front.complete()
+        self.database.add_user("other")
+        self.new_holders = stage.client("new holders of another lock", lambda key: self.write("other", key, key)).start(0.3)
+        with stage.event(), ThreadPoolExecutor() as threads:
+            restart = threads.submit(self.front.restart)
+            for _ in range(steps):
+                time.sleep(seconds / steps)
+                client.attempt()
+            has_served_others = self.new_holders.acknowledged(stage.began + seconds / 2)
+            client.program.finish()
+            restart.result()
+        stage.must_have_no_errors([client])
+        stage.must(has_served_others, "no new holder has got in while the stop waited")
+
+
+def send_insert(job, write_id):
+    job.ask(write_id, f"{insert(write_id)} RETURNING 'done', id;")
+
+
+def read_table(job):
+    rows = 0
+    while (line := job.process.stdout.readline()) not in (b"\\.\n", b""):
+        rows += line.startswith(b"xxx")
+    if rows != TABLE_ROWS:
+        raise ClientError("incomplete table", f"it has {rows} rows")
