@@ -1,6 +1,7 @@
 """Drives a client, and records its attempts. An attempt writes an id that no other attempt has."""
 
 import itertools
+import re
 import threading
 import time
 from datetime import UTC, datetime
@@ -8,6 +9,7 @@ from typing import NamedTuple
 
 from setting import DATA
 
+STALE = re.compile(r"stale[ -]token|token \d+ is lower than")
 _IDS = itertools.count(1000)
 
 
@@ -43,7 +45,7 @@ class Client:
             kind, text = error.args
         except Exception as error:  # noqa: BLE001
             kind, text = type(error).__name__, str(error)
-        attempt = Attempt(write_id, began, time.monotonic(), "stale" if "stale" in text.lower() else kind)
+        attempt = Attempt(write_id, began, time.monotonic(), "stale" if STALE.search(text) else kind)
         self.attempts.append(attempt)
         log(f"{self.name}: {write_id} took {attempt.seconds:.2f} s: {kind or 'ok'} {' '.join(text.split())[:300]}")
 

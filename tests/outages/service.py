@@ -55,7 +55,7 @@ class Services:
 
 def listener(database):
     place, prefix = PLACES[database.protocol]
-    rule = {"scope": "transaction", "match": {"user": database.user}, "missing": "pass"}
+    rule = {"name": "orders", "scope": "transaction", "match": {"user": database.user}, "missing": "pass"}
     return database.listener(rule | {key: {place: prefix + key} for key in ("resource", "token")})
 
 

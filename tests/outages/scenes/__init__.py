@@ -12,14 +12,22 @@ class Scene(NamedTuple):
     play: Callable
 
 
+RESTARTS = [("two-gates", "Two gates restart in turn", 2), ("one-gate", "The only gate restarts", 1)]
+# Each job has its own scene. Otherwise a stop that waits for one job would save the others too.
+LONG_JOBS = [
+    ("psql", "a job", restarts.under_psql),
+    ("dump", "a holder's dump", partial(restarts.under_dump, has_token=True)),
+    ("backup", "a backup", partial(restarts.under_dump, has_token=False)),
+]
 SCENES = {
     "workers-redis-restarts": Scene(f"Redis restarts, and is down for {workers.DOWN_SECONDS} s", workers.redis_restarts),
     "workers-gate-restarts": Scene("The only gate restarts; HAProxy reloads", workers.gate_restarts),
     "mysql-down": Scene(f"MariaDB is down for {pools.MYSQL_DOWN_SECONDS} s", pools.mysql_is_down),
-    "psql-two-gates": Scene("Two gates restart in turn under a job; HAProxy reloads", partial(restarts.under_psql, gates=2)),
-    "dump-two-gates": Scene("Two gates restart in turn under a dump; HAProxy reloads", partial(restarts.under_dump, gates=2)),
-    "psql-one-gate": Scene("The only gate restarts under a job; HAProxy reloads", partial(restarts.under_psql, gates=1)),
-    "dump-one-gate": Scene("The only gate restarts under a dump; HAProxy reloads", partial(restarts.under_dump, gates=1)),
+    **{
+        f"{job}-{front}": Scene(f"{event} under {work}; HAProxy reloads", partial(play, gates=gates))
+        for front, event, gates in RESTARTS
+        for job, work, play in LONG_JOBS
+    },
     "between-connections": Scene("The only gate restarts between two connections; HAProxy reloads", restarts.between_connections),
     "etcd-away": Scene(f"etcd is away for {pools.AWAY_SECONDS} s", pools.etcd_is_away),
     "etcd-lost-by-one": Scene(f"One of two gates loses etcd for {pools.LOST_SECONDS} s", pools.one_gate_loses_etcd),

@@ -14,7 +14,8 @@ MYSQL_DOWN_SECONDS = 5
 AWAY_SECONDS = 60
 # Longer than the default of `owner_ttl`.
 LOST_SECONDS = 45
-HANG_SECONDS = 25
+# The gates keep their leases for this long.
+HANG_SECONDS = 20
 # The claims about an outage that the gates know are about this last part of it.
 KNOWN_SECONDS = 10
 SLOW_SECONDS = 3

@@ -1,4 +1,4 @@
-"""Gates restart under a job of PostgreSQL. Behind a gate, the job runs under `hold --strict`."""
+"""Gates restart under a job of PostgreSQL. Behind a gate, a job with a token runs under `hold --strict`."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -14,10 +14,15 @@ from load import ClientError
 
 PSQL = f'{POSTGRES_PROGRAMS}/psql -XqAt -v ON_ERROR_STOP=1 "$URL"'
 PSQL_SECONDS, PSQL_STATEMENTS = 12, 4
+DUMP = f'exec {POSTGRES_PROGRAMS}/pg_dump --table "bulk*" "$URL"'
 DUMP_SECONDS, DUMP_TABLES = 20, 40
 # A table is larger than a pipe, so pg_dump can't run ahead of its reader.
 TABLE_ROWS = 200
-RULE = {"match": {"database": "shop"}, "resource": "work/{user}", "token": {"startup_option": "fencegate.token"}}
+FENCE = {"resource": "work/{user}", "token": {"startup_option": "fencegate.token"}}
+RULES = [
+    {"name": "readers", "match": {"database": "shop", "user": "backup"}, "read_only_without_token": True, **FENCE},
+    {"name": "writers", "match": {"database": "shop"}, **FENCE},
+]
 
 
 def under_psql(stage, gates):
@@ -28,13 +33,14 @@ def under_psql(stage, gates):
     stage.check_store(shop.database.written())
 
 
-def under_dump(stage, gates):
+def under_dump(stage, gates, has_token):
     """An attempt reads one table of the dump."""
     shop = Shop(stage, gates)
     for number in range(1 + DUMP_TABLES):
         shop.database.execute(f"CREATE TABLE bulk{number} AS SELECT repeat('x', 1000) FROM generate_series(1, {TABLE_ROWS})")
-    job = shop.start_job(Job, f'exec {POSTGRES_PROGRAMS}/pg_dump --table "bulk*" "$URL"')
-    client = stage.client(f"`pg_dump` for {DUMP_SECONDS} s", lambda _: read_table(job), job)
+    shop.database.add_user("backup")
+    job = shop.start_job(Job, DUMP) if has_token else Job("job", ["sh", "-c", DUMP], shop.url("backup"))
+    client = stage.client(f"`pg_dump` for {DUMP_SECONDS} s, {'with' if has_token else 'without'} a token", lambda _: read_table(job), job)
     # It ends by itself after its last table.
     job.may_end = True
     shop.restart_under(client, DUMP_TABLES, DUMP_SECONDS)
@@ -62,7 +68,7 @@ class Shop:
     def __init__(self, stage, gates):
         self.stage, self.database = stage, Database("postgres")
         [self.etcd] = start_etcd()
-        listener = self.database.listener(RULE)
+        listener = self.database.listener(*RULES)
         if gates == 1:
             self.front = fronts.one_gate(stage, [listener], shutdown_timeout="10m")
         else:
