@@ -10,8 +10,6 @@ from harness import free_port, is_healthy, listens, start_server, wait_until
 from setting import DATA, PATIENCE
 
 FENCEGATE = os.environ.get("FENCEGATE_BIN")
-# HAProxy closes idle connections once a fifth of its files are in use. The burst of readers must stay below that.
-CONNECTIONS_MAX = 4000
 
 
 class Daemon:
@@ -43,7 +41,7 @@ class Haproxy(Daemon):
     def __init__(self, name, settings):
         self.stats = free_port()
         stats = f"listen stats\n mode http\n bind 127.0.0.1:{self.stats}\n stats uri /\n"
-        (DATA / f"{name}.cfg").write_text(f"global\n maxconn {CONNECTIONS_MAX}\n{settings}{stats}")
+        (DATA / f"{name}.cfg").write_text(f"global\n maxconn 1000\n{settings}{stats}")
         super().__init__(name, ["haproxy", "-W", "-f", f"{name}.cfg"], lambda: self.loads() and listens(self.stats))
 
     @classmethod

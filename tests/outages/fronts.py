@@ -36,10 +36,12 @@ class Front:
 
 
 class NoGate(Front):
+    """It has `mode tcp` for HTTP too. With `mode http`, HAProxy closes idle connections to the store now and then."""
+
     def __init__(self, listeners):
         self.ports = {listener["name"]: free_port() for listener in listeners}
         targets = {self.ports[listener["name"]]: urlsplit(listener["upstream"]["url"]).port for listener in listeners}
-        self.haproxy = Haproxy.relay("haproxy", targets, "mode http" if listeners[0]["protocol"] == "http" else "mode tcp")
+        self.haproxy = Haproxy.relay("haproxy", targets, "mode tcp")
 
     @contextmanager
     def restarting(self):
