@@ -37,11 +37,12 @@ class Database(Site):
         self.sessions.clear()
         return [row[0] for row in self.execute("SELECT id FROM writes")]
 
-    def listener(self, *rules):
+    def listener(self, *rules, settle_after="30s"):
         password = DATA / "gate.password"
         password.touch(0o600)
         password.write_text("SECRET")
-        upstream = {"url": f"tcp://127.0.0.1:{self.port}", "settle_after": "30s", "username": "gate", "password_file": str(password)}
+        upstream = {"url": f"tcp://127.0.0.1:{self.port}", "settle_after": settle_after}
+        upstream |= {"username": "gate", "password_file": str(password)}
         return {"name": "sql", "protocol": self.protocol, "upstream": upstream, "rules": rules}
 
 

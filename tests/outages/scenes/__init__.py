@@ -16,8 +16,8 @@ RESTARTS = [("two-gates", "Two gates restart in turn", 2), ("one-gate", "The onl
 # Each job has its own scene. Otherwise a stop that waits for one job would save the others too.
 LONG_JOBS = [
     ("psql", "a job", restarts.under_psql),
-    ("dump", "a holder's dump", partial(restarts.under_dump, has_token=True)),
-    ("backup", "a backup", partial(restarts.under_dump, has_token=False)),
+    ("dump", "a holder's dump", restarts.under_dump),
+    ("backup", "a backup", restarts.under_backup),
 ]
 SCENES = {
     "workers-redis-restarts": Scene(f"Redis restarts, and is down for {workers.DOWN_SECONDS} s", workers.redis_restarts),

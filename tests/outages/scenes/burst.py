@@ -4,11 +4,13 @@ The store is nginx, which takes the PUTs of S3 as files. A relay before it accep
 does. So a write that needs a new connection waits for seconds on every machine.
 """
 
+import time
 from functools import cache, partial
 from http.client import HTTPConnection
 
 import boto3
 import fronts
+import load
 from daemons import Daemon, Haproxy
 from harness import free_port, listens
 from setting import DATA, PATIENCE
@@ -35,7 +37,14 @@ def readers_come(stage):
     stage.stale_holder(partial(put, port))
     writer = stage.client("boto3, which writes", partial(put, port, NEWER_TOKEN)).start(0.2)
     with stage.event():
-        statuses = read_together(port)
+        readers = connect_readers(port)
+        # The requests come between two writes, while the writer's connection is idle.
+        load.stop([writer])
+        for reader in readers:
+            reader.request("GET", "/lake/large")
+        time.sleep(1)
+        writer.start(0.2)
+        statuses = {reader.getresponse().status for reader in readers}
     stage.check_store(file.name for file in BUCKET.iterdir())
     stage.require(statuses == {200}, f"the readers have got {statuses}")
     stage.must_have_no_errors([writer])
@@ -54,17 +63,11 @@ def start_store():
     return f"http://127.0.0.1:{slow_port}"
 
 
-def read_together(port):
-    """The readers leave when each has the start of its answer."""
+def connect_readers(port):
     readers = [HTTPConnection("127.0.0.1", port, timeout=PATIENCE) for _ in range(READERS)]
     for reader in readers:
         reader.connect()
-    for reader in readers:
-        reader.request("GET", "/lake/large")
-    statuses = {reader.getresponse().status for reader in readers}
-    for reader in readers:
-        reader.close()
-    return statuses
+    return readers
 
 
 def put(port, token, write_id):

@@ -16,6 +16,7 @@ PSQL = f'{POSTGRES_PROGRAMS}/psql -XqAt -v ON_ERROR_STOP=1 "$URL"'
 PSQL_SECONDS, PSQL_STATEMENTS = 12, 4
 DUMP = f'exec {POSTGRES_PROGRAMS}/pg_dump --table "bulk*" "$URL"'
 DUMP_SECONDS, DUMP_TABLES = 20, 40
+BACKUP_SECONDS, BACKUP_TIMEOUT = 26, "40s"
 # A table is larger than a pipe, so pg_dump can't run ahead of its reader.
 TABLE_ROWS = 200
 FENCE = {"resource": "work/{user}", "token": {"startup_option": "fencegate.token"}}
@@ -33,18 +34,19 @@ def under_psql(stage, gates):
     stage.check_store(shop.database.written())
 
 
-def under_dump(stage, gates, has_token):
-    """An attempt reads one table of the dump."""
+def under_dump(stage, gates):
     shop = Shop(stage, gates)
-    for number in range(1 + DUMP_TABLES):
-        shop.database.execute(f"CREATE TABLE bulk{number} AS SELECT repeat('x', 1000) FROM generate_series(1, {TABLE_ROWS})")
+    shop.fill_tables()
+    shop.restart_under_dump(shop.start_job(Job, DUMP), DUMP_SECONDS, "with a token")
+
+
+def under_backup(stage, gates):
+    """This dump needs more than half of `shutdown_timeout`."""
+    shop = Shop(stage, gates, BACKUP_TIMEOUT, settle_after="2s")
+    shop.fill_tables()
     shop.database.add_user("backup")
-    job = shop.start_job(Job, DUMP) if has_token else Job("job", ["sh", "-c", DUMP], shop.url("backup"))
-    client = stage.client(f"`pg_dump` for {DUMP_SECONDS} s, {'with' if has_token else 'without'} a token", lambda _: read_table(job), job)
-    # It ends by itself after its last table.
-    job.may_end = True
-    shop.restart_under(client, DUMP_TABLES, DUMP_SECONDS)
-    stage.check_store(shop.database.written(), [shop.new_holders])
+    job = Job("job", ["sh", "-c", DUMP], shop.url("backup"))
+    shop.restart_under_dump(job, BACKUP_SECONDS, f"without a token, `shutdown_timeout: {BACKUP_TIMEOUT}`")
 
 
 def between_connections(stage):
@@ -65,14 +67,14 @@ def between_connections(stage):
 class Shop:
     """Each user has its own resource. The stale holder has the job's user."""
 
-    def __init__(self, stage, gates):
+    def __init__(self, stage, gates, shutdown_timeout="10m", **upstream):
         self.stage, self.database = stage, Database("postgres")
         [self.etcd] = start_etcd()
-        listener = self.database.listener(*RULES)
+        listener = self.database.listener(*RULES, **upstream)
         if gates == 1:
-            self.front = fronts.one_gate(stage, [listener], shutdown_timeout="10m")
+            self.front = fronts.one_gate(stage, [listener], shutdown_timeout=shutdown_timeout)
         else:
-            self.front = fronts.two_gates(stage, listener, [[self.etcd.url]] * gates, shutdown_timeout="10m")
+            self.front = fronts.two_gates(stage, listener, [[self.etcd.url]] * gates, shutdown_timeout=shutdown_timeout)
         stage.stale_holder(partial(self.write, self.database.user))
 
     def url(self, user):
@@ -84,6 +86,17 @@ class Shop:
 
     def start_job(self, kind, script):
         return kind("job", ["sh", "-c", script], self.url(self.database.user), self.etcd if self.stage.has_gate else None)
+
+    def fill_tables(self):
+        for number in range(1 + DUMP_TABLES):
+            self.database.execute(f"CREATE TABLE bulk{number} AS SELECT repeat('x', 1000) FROM generate_series(1, {TABLE_ROWS})")
+
+    def restart_under_dump(self, job, seconds, remark):
+        """An attempt reads one table. After the last one, the dump ends by itself."""
+        job.may_end = True
+        client = self.stage.client(f"`pg_dump` for {seconds} s, {remark}", lambda _: read_table(job), job)
+        self.restart_under(client, DUMP_TABLES, seconds)
+        self.stage.check_store(self.database.written(), [self.new_holders])
 
     def restart_under(self, client, steps, seconds):
         stage = self.stage
