@@ -17,7 +17,8 @@ class Job:
     """It finds its store in the variable URL. With a member of etcd as `lock`, it runs under `hold --strict`."""
 
     def __init__(self, name, command, url, lock=None):
-        if lock:
+        self.is_held = lock is not None
+        if self.is_held:
             hold = [FENCEGATE, "hold", "--strict", "--lock", f"etcd://127.0.0.1:{lock.port}", "--name", name]
             command = [*hold, "--via", f"URL={url}", "--", *command]
         # The libraries must not find the modules of the tests under their own names.

@@ -32,6 +32,8 @@ def under_psql(stage, gates):
     client = stage.client(f"psql for {PSQL_SECONDS} s, with idle gaps", partial(send_insert, job), job)
     shop.restart_under(client, PSQL_STATEMENTS, PSQL_SECONDS)
     stage.check_store(shop.database.written())
+    waits = [line for gate in stage.gates for line in gate.log.read_text().splitlines() if "the stop waits" in line]
+    stage.must(any(f"work/{shop.database.user}" in line for line in waits), "the log doesn't say that the stop waits for the job")
 
 
 def under_dump(stage, gates):

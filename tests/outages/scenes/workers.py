@@ -102,8 +102,10 @@ class Queues:
         return [write_id.decode() for database in databases for write_id in database.lrange("writes", 0, -1)]
 
     def check(self):
+        # `hold` must not blame a run that has lost no write. The other workers end with the sandbox: RQ's stop can take a minute.
         for worker in self.workers:
-            worker.program.finish(signal.SIGTERM)
+            if worker.program.is_held:
+                worker.program.finish(signal.SIGTERM)
         self.stage.check_store(self.written())
         self.stage.must("ResponseError" not in self.holder.errors(), "redis-py has got an error reply, which it doesn't retry")
 
