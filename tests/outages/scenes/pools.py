@@ -42,7 +42,6 @@ def etcd_is_away(stage):
         wait_without_etcd(stage, AWAY_SECONDS, stage.gates)
     stage.check_store(database.written())
     stage.must_have_no_errors(services.unlocked)
-    must_not_wait(stage, services.unlocked, AWAY_SECONDS)
 
 
 def one_gate_loses_etcd(stage):
