@@ -1,8 +1,8 @@
 //! Which database and TCP sessions a stop with `version: 2` waits for, and for how long.
 //!
 //! Only the sessions count that were open when the wait began. First it waits for those of holders, and for one
-//! transaction of each other session. A busy pool is never idle as a whole. So after that, each session ends with its
-//! next transaction.
+//! transaction of each other session. A busy pool is never idle as a whole. So after that, each session ends in its
+//! next pause.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

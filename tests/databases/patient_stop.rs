@@ -13,6 +13,7 @@ for_both!(
     idle_holder_goes_on_and_the_log_names_it,
     transaction_is_waited_for_and_an_idle_pool_is_not,
     new_holder_gets_in_and_does_not_extend_the_wait,
+    busy_pool_does_not_keep_the_stop_waiting,
     second_signal_ends_the_wait_cleanly,
     wait_ends_in_time_for_a_clean_stop,
 );
@@ -72,6 +73,23 @@ fn new_holder_gets_in_and_does_not_extend_the_wait(db: &Database) {
     assert!(old.ask(&insert(33)).is_err());
     assert!(gate.wait().success());
     assert_eq!(db.final_writes(), [34]);
+}
+
+fn busy_pool_does_not_keep_the_stop_waiting(db: &Database) {
+    let mut gate = patient(db.pooled_setup("")).start(db.port);
+    let workers = ["a", "b", "c"].map(|resource| {
+        let mut client = db.begin(&gate, resource, 33);
+        let begin = format!("BEGIN; {}", db.present(resource, 33));
+        std::thread::spawn(move || {
+            let round = [&*insert(33), "COMMIT", "SELECT 1", &begin].map(String::from);
+            let answered = round.iter().cycle().take_while(|sql| client.ask(sql).is_ok());
+            answered.filter(|sql| *sql == "COMMIT").count()
+        })
+    });
+    wait_until("a commit", || !db.writes().is_empty());
+    assert_eq!(gate.stop(), Some(0));
+    let commits: usize = workers.into_iter().map(|worker| worker.join().unwrap()).sum();
+    assert_eq!(db.final_writes().len(), commits);
 }
 
 fn second_signal_ends_the_wait_cleanly(db: &Database) {

@@ -4,6 +4,7 @@
 //! everything. The messages of a pipeline share one flight. The flight is asked before each write to the
 //! server, so the end of a message or of a COPY never leaves after a newer holder has come (S5).
 
+mod closing;
 mod wait;
 
 use std::future::poll_fn;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use self::closing::Closing;
 use super::Dialect;
 use super::holder::{Holder, Record};
 use super::link::{End, Link, drop_own_answer};
@@ -55,6 +57,7 @@ pub struct Session<'k, D: Dialect> {
     reader: SlowReader,
     /// When the session next gives its empty buffers back.
     release_at: Instant,
+    closing: Closing,
     alarm: Alarm,
 }
 
@@ -108,6 +111,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             sent_at: None,
             reader: SlowReader::default(),
             release_at: Instant::now() + RELEASE_EVERY,
+            closing: Closing::default(),
             alarm: Alarm::default(),
         }
     }

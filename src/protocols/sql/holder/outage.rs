@@ -94,7 +94,7 @@ impl<D: Dialect> Holder<'_, D> {
         }
     }
 
-    /// Whether a stop ends the session as soon as it is at rest.
+    /// Whether a stop is about to end the session.
     pub(in crate::protocols::sql) fn is_stopping(&self) -> bool {
         self.gate().phase.is_closed() || self.tracked.must_close_at_rest()
     }

@@ -3,6 +3,7 @@
 use std::task::{Context, Poll};
 use std::time::Instant;
 
+use super::closing::Waiting;
 use super::{RELEASE_EVERY, Session};
 use crate::base::Reason;
 use crate::observe::CutReason;
@@ -16,14 +17,13 @@ impl<D: Dialect> Session<'_, D> {
         if let Poll::Ready(refusal) = self.holder.poll_overtaken(cx, is_at_rest) {
             return Poll::Ready(Err(refusal.into()));
         }
-        let gate = self.holder.gate();
         let owes_nothing = is_at_rest && self.is_flushed();
-        self.holder.tracked.set_at_rest(owes_nothing);
-        let stop_at = gate
-            .phase
-            .closed_at()
-            .map(|since| since + gate.session_patience());
-        if owes_nothing && self.holder.is_stopping() || stop_at.is_some_and(|at| at <= Instant::now()) {
+        let is_stopping = self.holder.is_stopping();
+        // A session that looks for its moment is awaited until it has ended.
+        self.holder.tracked.set_at_rest(owes_nothing && !is_stopping);
+        let stop_at = is_stopping.then(|| self.stop_at(owes_nothing)).flatten();
+        let gate = self.holder.gate();
+        if stop_at.is_some_and(|at| at <= Instant::now()) {
             return Poll::Ready(Err(End::new(
                 Reason::Draining,
                 "this listener is stopping; connect again",
@@ -69,6 +69,30 @@ impl<D: Dialect> Session<'_, D> {
         }
         self.release_at = Instant::now() + RELEASE_EVERY;
         self.poll_wait(cx)
+    }
+
+    /// When the stop ends the session, if nothing moves until then.
+    #[cold]
+    fn stop_at(&mut self, owes_nothing: bool) -> Option<Instant> {
+        let gate = self.holder.gate();
+        let conversation = &self.link.conversation;
+        let in_transaction = conversation.in_transaction();
+        let waiting = if owes_nothing {
+            Waiting::AtRest
+        } else if in_transaction && self.is_flushed() && self.is_server_at_rest() {
+            Waiting::InTransaction
+        } else {
+            Waiting::AtWork { in_transaction }
+        };
+        let chosen = match gate.listener.behaviour.stops_patiently {
+            true => self.closing.deadline(waiting, Instant::now()),
+            false => owes_nothing.then(Instant::now),
+        };
+        let latest = gate
+            .phase
+            .closed_at()
+            .map(|since| since + gate.session_patience());
+        chosen.into_iter().chain(latest).min()
     }
 
     /// Whether bytes can be moved. The runtime makes a busy task pause here, so that others get their turn.
