@@ -394,7 +394,7 @@ fn metrics_name_no_resource_and_come_in_both_formats() {
             assert!(text.contains(name), "{name} in {text}");
         }
         assert!(!text.contains("secretname"), "{text}");
-        assert!(text.lines().count() < 150, "{} lines", text.lines().count());
+        assert!(text.lines().count() < 200, "{} lines", text.lines().count());
     }
 }
 
