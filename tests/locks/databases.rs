@@ -212,10 +212,10 @@ fn the_option_header_gives_the_token_another_name() {
 }
 
 #[test]
-fn a_gate_that_is_down_gives_a_database_error() {
+fn a_gate_that_is_down_gives_a_connection_error() {
     for (scheme, client, error) in [
         ("postgres", PSQL, "FATAL:  fencegate hold: the gate"),
-        ("mysql", MARIADB, "1644"),
+        ("mysql", MARIADB, "ERROR 2013"),
     ] {
         let url = format!("{scheme}://me@127.0.0.1:1/app");
         assert_fails(&mut hold(34, &url, &format!("{client} 'SELECT 1'")), error);
