@@ -63,7 +63,7 @@ renameWhileDown: false
 
 # Until when a gate that has lost etcd gets new connections. Kubernetes can't fall back to gates that aren't ready.
 #   ready      until its lease ends. If all gates lose etcd, nobody can connect after owner_ttl
-#   store      for about 7 s. If all gates lose etcd, nobody can connect after that, not even a present holder
+#   store      until it notices that it can't save marks. If all gates lose etcd, nobody can connect after that, not even a present holder
 #   unfenced   always, so that SQL work without a lock goes on. If one gate loses etcd, its share of the locked work fails
 readiness: ready
 
