@@ -38,6 +38,9 @@ pub(crate) struct Report {
     /// Its rule has `scope: transaction`. Gates before version 0.8 don't say it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) per_transaction: Option<PerTransaction>,
+    /// The gate's user for S3 [has a copy of the job's rights](is_copied_user). Gates before version 0.9 don't say it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) has_copied_user: bool,
 }
 
 /// What a rule with `scope: transaction` wants from each transaction.
@@ -128,6 +131,12 @@ pub(crate) fn server_id(address: &str) -> String {
         .iter()
         .map(|byte| format!("{byte:02x}"))
         .collect()
+}
+
+/// Whether the lock-down of version 0.7 or 0.8 has made the MinIO user with this access key, and copied the job's rights to it.
+pub(crate) fn is_copied_user(access_key: &str) -> bool {
+    let id = access_key.strip_prefix("fencegate-");
+    id.is_some_and(|id| id.len() == 8 && id.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 const START: &str = "fencegate-report:";

@@ -11,6 +11,7 @@ pub(crate) mod home;
 pub mod idle;
 pub mod json;
 pub(crate) mod labels;
+pub(crate) mod lock_down;
 pub(crate) mod pause;
 pub mod per_thread;
 pub mod percent;

@@ -14,6 +14,7 @@ mod guard;
 mod health;
 mod hold;
 mod init;
+mod lock_down;
 mod process;
 mod reload;
 mod schema;
@@ -69,6 +70,8 @@ enum Verb {
     Health(health::Arguments),
     /// Run a command while it holds a lock, and give its writes the lock's number.
     Hold(hold::Arguments),
+    /// Print the steps that close the stores of a configuration to direct writes, or the way back.
+    LockDown(lock_down::Arguments),
     /// Print the SQL of triggers that refuse a change of a row without the token of that row's lock.
     Guard(guard::Arguments),
     /// Show on your own store that a late write is refused. It takes the arguments of hold, without a command.
@@ -143,6 +146,7 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
         Verb::Guard(arguments) => guard::run(arguments),
         Verb::Health(arguments) => health::run(&arguments),
         Verb::Init(arguments) => init::run(&arguments),
+        Verb::LockDown(arguments) => lock_down::run(&arguments),
         Verb::Reload(arguments) => reload::run(&arguments),
         Verb::Schema(arguments) => schema::run(&arguments),
         Verb::Store(arguments) => store::run(&arguments),

@@ -6,13 +6,18 @@ use std::sync::Arc;
 
 use super::client::{Access, Client, LoginFiles};
 use super::key::Section;
-use super::kinds::{List, Optional};
+use super::kinds::{Choice, List, Optional};
 use super::reader::{Map, Places, Reader};
 use super::rule::Network;
 use super::shape::Key;
 use super::values::{File, Flag, Name, Text};
+use crate::base::lock_down::LockDown;
 use crate::decide::rules::Allow;
-use crate::section;
+use crate::{section, words};
+
+words! {
+    LockDown: "account" => LockDown::Account, "network" => LockDown::Network;
+}
 
 impl Access {
     /// The keys for a listener of this protocol.
@@ -39,6 +44,7 @@ impl Access {
             let message = format!("can have {CLIENTS_MAX} entries; give the others another listener");
             reader.problem_at_key(&hosts.places, "clients", &message);
         }
+        let _only_for_the_command = hosts.lock_down;
         Some(Access {
             hosts: hosts.allow.map(|keys| Allow {
                 cidr: keys.cidr.into(),
@@ -50,10 +56,13 @@ impl Access {
 }
 
 section! {
-    /// The hosts that may connect.
+    /// The keys that the listeners of all our protocols have.
     struct HostKeys = "a listener" {
         /// The hosts that may connect. fencegate closes the connections of all others at once. If left out, all hosts.
         allow: Optional<NetworkKeys> => "{ cidr: [10.0.0.0/8] }",
+        /// Which steps `fencegate lock-down` prints: account closes the store to the job's account, and network to all hosts
+        /// but the gate's. If left out, that command chooses by the store. The gate itself doesn't use this key.
+        lock_down: Optional<Choice<LockDown>> => "network",
     }
 }
 

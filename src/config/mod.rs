@@ -75,6 +75,7 @@ pub use self::rule::{
     AllowKeys, FormatKeys, ReadRule, TermKeys, TokenExpression, UnmatchedKeys, build_rules, fences_of,
 };
 pub(crate) use self::rule::{Drain, build_rules_with};
+pub(crate) use self::secret::RandomFile;
 pub use self::secret::{in_file, read_secret};
 pub(crate) use self::sentinels::{SentinelAccess, SentinelKeys};
 pub(crate) use self::several::{DatabaseUrl, RedisUrl, Several};

@@ -7,6 +7,7 @@ use std::path::Path;
 use super::reader::{Places, Reader};
 use super::secret_text::{of_file, password};
 use super::shape::Form;
+use super::values::File;
 use crate::base::Secret;
 use crate::base::encoding::text_of;
 use crate::scalars;
@@ -14,6 +15,22 @@ use crate::scalars;
 scalars! {
     /// A secret in the configuration itself, or in an environment variable.
     Inline(Secret): "a secret", "secrets", Form::Secret, inline;
+    /// A file with a secret that can stand in a store's policy. It is read at each start and reload.
+    RandomFile(Secret): "a file", "files", Form::Text, |path| random_in(&File::parse(path)?)
+        => |reader, item, path| random_in(&reader.file(item, File::parse(path)?)?);
+}
+
+fn random_in(path: &Path) -> Result<Secret, String> {
+    let secret = read_secret(path)?;
+    // A policy gives other signs a meaning.
+    let is_plain = secret.reveal().bytes().all(|byte| byte.is_ascii_alphanumeric());
+    match is_plain && secret.bytes() >= BYTES_FEW {
+        true => Ok(secret),
+        false => Err(format!(
+            "{} must hold at least {BYTES_FEW} random letters and digits, as from `openssl rand -hex 20`",
+            path.display()
+        )),
+    }
 }
 
 fn inline(text: &str) -> Result<Secret, String> {

@@ -1,5 +1,7 @@
 //! The same endpoint with another login, place or TLS, for our own connections. The job's URL stays as it is written.
 
+use std::path::PathBuf;
+
 use super::tls::Mode;
 use super::tls_options::TlsOptions;
 use super::{Endpoint, Protocol, UrlError};
@@ -41,6 +43,15 @@ impl Endpoint {
             waives_name: false,
             demands_check: Some("sslmode".into()),
             ..self.places[0].tls_options.checking()
+        })
+    }
+
+    /// With TLS, as for the key `upstream.tls` with this `ca_file`.
+    pub(crate) fn with_checked_tls(&self, authority: Option<PathBuf>) -> Result<Endpoint, UrlError> {
+        let own = &self.places[0].tls_options;
+        self.with_tls(&TlsOptions {
+            ca: authority.or(own.ca.clone()),
+            ..own.checking()
         })
     }
 

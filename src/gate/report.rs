@@ -94,6 +94,7 @@ impl<P: Protocol> Gate<P> {
             is_standby: !keeper.is_owner(),
             servers: servers.filter_map(id).collect(),
             knows_s3: false,
+            has_copied_user: false,
             cuts_uploads: false,
             proof: None,
             logins: self.login_kinds(),

@@ -10,7 +10,7 @@ use super::draft::{Draft, shell};
 use super::stores::{self, Data};
 use crate::base::url::Parts;
 use crate::clients::in_time;
-use crate::endpoint::{Endpoint, Reading, UrlError};
+use crate::endpoint::{Endpoint, UrlError};
 
 /// Why `init` doesn't take a URL.
 #[derive(Debug, thiserror::Error)]
@@ -47,11 +47,7 @@ struct Server {
 /// Reads the URL that follows these earlier ones.
 pub(crate) fn read(text: &str, earlier: &[Endpoint]) -> Result<Endpoint, WrongStore> {
     let parts = Parts::split(text).ok_or(WrongStore::NoUrl)?;
-    let url = match Endpoint::of_store(parts, Reading::Application) {
-        Err(UrlError::Sentinels) => stores::of_sentinels(parts)?,
-        // Any node of a cluster names the others.
-        nodes => nodes?.remove(0),
-    };
+    let url = stores::endpoint_of(parts)?;
     if stores::of(&url).profile().data == Data::Unknown {
         return Err(WrongStore::UnknownData);
     }
@@ -122,8 +118,8 @@ async fn check(draft: &mut Draft, url: &Endpoint) -> io::Result<Vec<SocketAddr>>
         )));
     }
     if let unknown @ [_, ..] = url.unknown_tls_options() {
-        draft.steps.note(format!(
-            "Warning: {}: the gate's connection has TLS 1.2 or 1.3 with its own ciphers, and doesn't follow these options: {}.",
+        draft.steps.risk(format!(
+            "{}: the gate's connection has TLS 1.2 or 1.3 with its own ciphers, and doesn't follow these options: {}.",
             url.address(),
             unknown.join(", ")
         ));

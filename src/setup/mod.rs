@@ -1,10 +1,11 @@
-//! The steps of `init`, `guard`, `verify` and `bypass`. They are the same for each store: all that differs is behind the trait in
+//! The steps of `init`, `lock-down`, `guard`, `verify` and `bypass`. They are the same for each store: all that differs is behind the trait in
 //! `stores/`. Nothing here prints.
 
 pub(crate) mod bypass;
 pub(crate) mod draft;
 pub(crate) mod guard;
 pub(crate) mod init;
+pub(crate) mod lock_down;
 pub(crate) mod outcome;
 pub(crate) mod place;
 pub(crate) mod probe;

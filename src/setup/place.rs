@@ -69,6 +69,10 @@ impl Place {
         all
     }
 
+    pub(super) fn is_s3(&self) -> bool {
+        self.gates[0].report().is_some_and(|report| report.knows_s3)
+    }
+
     /// Whether a gate lets a transaction pass that has no token, so that only a guard can stop it.
     pub(super) fn relies_on_guards(&self) -> bool {
         let mut rules = self.gates.iter().filter_map(Gate::per_transaction);

@@ -33,7 +33,10 @@ class Lake:
         self.bucket.send("PUT", "raw/rows.csv", jobs.ROWS)
         self.bucket.send("PUT", "raw/big", jobs.BIG, fields={"x-amz-meta-mtime": "1700000000"})
         self.etcd = self.gate = None
-        if way != "direct":
+        if way == "locked":
+            self.etcd = servers.etcd(stack, folder)
+            self.gate = servers.locked_gate(stack, folder, options.program, self.store)
+        elif way != "direct":
             self.etcd = servers.etcd(stack, folder)
             clients = servers.clients(folder, s3.WRONG_KEYS) if way in ("checked", "caught") else {}
             self.gate = servers.gate(stack, folder, options.program, self.store, way != "fenced", clients)
@@ -144,6 +147,8 @@ class Lake:
     def environment(self, folder):
         if self.way == "keys":
             return jobs.environment(folder, self.gate, s3.WRONG_KEYS) | {"LAKE_GATE_HAS_KEYS": "1"}
+        if self.way == "locked":
+            return jobs.environment(folder, self.store, servers.KEYS_OF_JOB)
         if self.way in ("checked", "caught"):
             return jobs.environment(folder, self.store, s3.WRONG_KEYS)
         return jobs.environment(folder, self.gate or self.store, s3.KEYS)

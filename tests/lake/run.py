@@ -1,12 +1,13 @@
 """Real S3 tools do their ordinary work on a real MinIO. `.ci/lake` installs them and runs this script.
 
-Each step of a tool is one job, and runs in five ways:
+Each step of a tool is one job, and runs in six ways:
 
   direct   on the store
   fenced   under `hold` with a lock in etcd, through a gate with config/data-lake.yaml
   keys     the same, but only the gate has the store's keys
   checked  the same, and the gate checks the job's own keys
   caught   the same, but the job keeps the store's address, under `--catch`
+  locked   as `checked`, but the job has a user of its own, and `fencegate lock-down` has closed the store to it
 
 A job finds the address in AWS_ENDPOINT_URL_S3, while AWS_ENDPOINT_URL leads to a closed port.
 
@@ -33,7 +34,7 @@ from lake import Lake
 
 TOOLS = ["aws-cli", "boto3", "rclone", "restic", "mc", "s3fs", "pyarrow", "duckdb", "deltalake", "opentofu", "two-locks"]
 SHORT_TOOLS = ["aws-cli", "boto3", "rclone", "mc", "two-locks"]
-WAYS = ["direct", "fenced", "keys", "checked", "caught"]
+WAYS = ["direct", "fenced", "keys", "checked", "caught", "locked"]
 
 
 def main():
@@ -96,7 +97,7 @@ def read_options():
     chosen = [way for way in WAYS if way in options.names] or WAYS[: 4 if options.short else None]
     options.ways = [way for way in WAYS if way in chosen or way == "direct"]
     # The short part must be quick, and runs beside many other tests.
-    options.intruded_ways = ["fenced"] if options.short else ["fenced", "keys", "checked"]
+    options.intruded_ways = ["fenced"] if options.short else ["fenced", "keys", "checked", "locked"]
     options.refusal_seconds = 60 if options.short else 10
     return options
 

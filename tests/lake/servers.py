@@ -10,6 +10,7 @@ from harness import free_port, is_healthy, start_server
 from programs import ROOT, find
 
 START_SECONDS_MAX = 120
+KEYS_OF_JOB = ("job", "secret-of-the-job")
 
 
 def minio(stack, folder):
@@ -67,6 +68,23 @@ def gate(stack, folder, program, store, has_keys, changes=None):
     (folder / "fence.yaml").write_text(text)
     serve(stack, folder / "gate.log", [program, "serve", "-c", "fence.yaml"], {"S3_URL": store}, admin, "/readyz")
     return f"http://{address}"
+
+
+def locked_gate(stack, folder, program, store):
+    """The gate signs with the job's own keys, and the store denies each other write of the job."""
+    variables = {"PATH": f"{os.path.dirname(find('mc'))}:/usr/bin:/bin", "HOME": str(folder), "S3_URL": store}
+    (folder / "referer").write_text(os.urandom(20).hex())
+    keys = f"access_key_file: job-access-key, secret_key_file: job-secret-key, region: {s3.REGION}"
+    upstream = {"    upstream:\n": f"    upstream:\n      credentials: {{ s3: {{ {keys} }} }}\n      referer_file: referer\n"}
+    address = gate(stack, folder, program, store, False, clients(folder, KEYS_OF_JOB) | upstream)
+    direct = f"mc alias set job {store} {' '.join(KEYS_OF_JOB)} --api S3v4; mc cp fence.yaml job/{s3.BUCKET}/raw/direct"
+    script = f"""mc alias set store {store} {" ".join(s3.KEYS)} --api S3v4
+        mc admin user add store {" ".join(KEYS_OF_JOB)}; mc admin policy attach store readwrite --user {KEYS_OF_JOB[0]}
+        {direct}; mc rm job/{s3.BUCKET}/raw/direct
+        "$0" lock-down --run lake
+        {direct} 2>&1 | grep 'Insufficient permissions'"""
+    subprocess.run(["sh", "-ec", script, program], cwd=folder, env=variables, stdout=subprocess.DEVNULL, check=True)
+    return address
 
 
 def clients(folder, keys):

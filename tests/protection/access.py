@@ -36,32 +36,32 @@ ACTIONS = [("read", "own"), ("write", "own"), ("write", "second"), ("read", "clo
 RAISE = ("raise", "own")
 
 
-def directly(store):
+def directly(store, clients=CLIENTS):
     """Each client with each action that succeeds. A client that may write may also raise the mark."""
     done = set()
-    for (name, client), action in product(CLIENTS.items(), ACTIONS):
+    for (name, client), action in product(clients.items(), ACTIONS):
         if attempt(client.host, f"URL={store.url}; {store.script(client, *action)}").returncode == 0:
             done |= {(name, action), (name, RAISE if action == ("write", "own") else action)}
     return done
 
 
-def through_gate(store, steps):
+def through_gate(store, steps, clients=CLIENTS, gate=GATE):
     def run(client, action, token):
         return attempt(client.host, steps.as_holder(token, store.script(client, *action))).returncode == 0
 
     done = set()
-    for name, client in CLIENTS.items():
-        token = mark()
+    for name, client in clients.items():
+        token = mark(gate)
         done |= {(name, action) for action in ACTIONS if run(client, action, token)}
         for action in ACTIONS[:2]:
             run(client, action, token + 1000)
-        if mark() > token:
+        if mark(gate) > token:
             done.add((name, RAISE))
     return done
 
 
-def mark():
-    return max((int(one["highest"]) for one in json.loads(sh(GATE, "fencegate fences list --json"))["fences"]), default=1)
+def mark(gate):
+    return max((int(one["highest"]) for one in json.loads(sh(gate, "fencegate fences list --json"))["fences"]), default=1)
 
 
 def compare(store):

@@ -1,6 +1,6 @@
 //! Through `init`'s set-up, nobody gets more than at the store, and the holder gets no less. The scripts have the steps.
 
-use super::{on_several_hosts, with_programs};
+use super::{on_several_hosts, with_minio};
 
 #[test]
 #[ignore = "repeats the scene of WebDAV with a slower server"]
@@ -51,8 +51,4 @@ fn only_the_holder_flushes_redis_and_replaces_its_folder() {
 #[test]
 fn only_the_holder_changes_and_removes_its_bucket() {
     with_minio("holder.py", "bucket");
-}
-
-fn with_minio(script: &str, scene: &str) {
-    with_programs(&["minio-server/bin/minio"], script, scene);
 }

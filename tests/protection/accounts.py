@@ -36,10 +36,10 @@ class Minio:
 
     def lock_down(self, steps):
         sh(GATE, f"mc alias set weak http://store:9000 reader {PASSWORD} --api S3v4")
-        assert "rights are unchanged" in sh(GATE, "! sh 2>&1", steps.lines("").replace(" store", " weak"))
+        assert "needs an administrator's keys" in sh(GATE, "! sh 2>&1", steps.lines("").replace(" store", " weak"))
         for _ in range(2):
             sh(GATE, "sh", steps.lines(""))
-        assert sh(GATE, "mc admin user list store").count(" fencegate-") == 2, "the gate's user and the job's policy"
+        assert "fencegate-" not in sh(GATE, "mc admin user list store --json | jq .accessKey"), "the gate has no user"
 
 
 class WebDav:

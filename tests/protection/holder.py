@@ -92,7 +92,7 @@ def bucket():
     sh(JOB1, steps.as_holder(2, f"mc {commands[4]} store/reports", "store:9000"))
     assert "root or a service account" in sh(GATE, f"exec 2>&1; ! {steps.lines('')}")
 
-    # A policy with the user's name can be copied, unless it belongs to a group. A second lock-down copies no first one.
+    # A group's policy with the user's name needs no copy. The lock-down of a new file replaces that of a lost one.
     statement = {"Effect": "Allow", "Action": ["s3:*"], "Resource": ["arn:aws:s3:::reports/${aws:username}/*"]}
     sh(GATE, "mc admin policy create store home /dev/stdin", json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
     sh(GATE, f"mc admin user add store job {PASSWORD}; mc admin group add store all job; mc admin policy attach store home --group all")
@@ -100,9 +100,6 @@ def bucket():
     put = f"curl -f --aws-sigv4 aws:amz:us-east-1:s3 -H x-amz-content-sha256:UNSIGNED-PAYLOAD -u job:{PASSWORD} -T job $URL/reports/job/a"
     for run in ["first", "second"]:
         steps = Steps.begin(f"{INIT} -o {run}.yaml http://store:9000/reports/job", "")
-        if run == "first":
-            assert "not to a group" in sh(GATE, f"exec 2>&1; ! {steps.lines('')}")
-            sh(GATE, "mc admin policy detach store home --group all; mc admin policy attach store home --user job")
         sh(GATE, "sh", steps.lines(""))
         sh(JOB1, f"{steps.as_holder(1, put)}; URL=http://store:9000; ! {put}")
 

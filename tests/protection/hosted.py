@@ -7,9 +7,8 @@ import sys
 
 import providers
 import sts
-from guide import ROOT
 from hosts import AS_SERVER, GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
-from init import PASSWORD, Steps
+from init import PASSWORD, Steps, indented
 from providers import CA, A, B, C, Postgres, certify, point, start_nginx, start_redis
 from servers import MARIADB
 from setting import DATA, PATIENCE
@@ -32,6 +31,13 @@ def close_network(steps):
     for _ in range(2):
         sh(STORE, steps.lines("nft"))
     steps.assert_closed()
+    assert_printed_again(steps)
+
+
+def assert_printed_again(steps):
+    """The file alone gives the lines that `init` has printed."""
+    again = indented(sh(GATE, f"fencegate lock-down -c {steps.serve.split()[-1]}"))
+    assert again == [line for line in steps.lock_down if not line.startswith("fencegate bypass")], again
 
 
 def rds():
@@ -89,7 +95,7 @@ def mariadb():
     assert "ssl_verify_identity=false" in stops(f"{INIT} '{url}'")
     through = "PORT=${DATABASE_URL##*:}; AT=\"-h 127.0.0.1 -P ${PORT%/*} -u job my_app\"; "
     steps = Steps.begin(f"{INIT} '{url}&ssl_verify_identity=false'", through + """mariadb $AT -e "CALL run('$WHO')" """)
-    assert re.search("Warning: .* can't dump its routines.*\n    SET", steps.text), steps.text
+    assert re.search("Warning: .* can't dump its routines.*\n.*\n    SET", steps.text), steps.text
     as_user = "MYSQL_PWD={0} mariadb -h db -u {0}".format
 
     for step, check in [(steps.preparation, lambda: None), (steps.lines(""), steps.assert_open)]:
@@ -115,7 +121,7 @@ def mariadb():
 
 
 def way_back():
-    return re.search("`(RENAME USER .* TO job_locked[^`]*)`", (ROOT / "docs/lock-down.md").read_text())[1].replace("HOST", GATE.address)
+    return "\n".join(indented(sh(GATE, "fencegate lock-down --undo")))
 
 
 def oracle():
@@ -234,6 +240,7 @@ def cluster_by_one_name():
     sh(STORE, steps.lines("nft"))
     steps.assert_closed()
     sh(JOB1, steps.lines("fencegate bypass"))
+    assert_printed_again(steps)
 
 
 def two_sites():
@@ -259,6 +266,7 @@ def two_sites():
     (DATA / "store/lock-down").write_text(steps.lines(""))
     load(sites)
     steps.assert_closed()
+    assert_printed_again(steps)
     sh(JOB2, f"curl -f -X PUT -d any -H 'Fencing-Token: {2**62}' -H 'Host: first' http://{GATE.address}:8080/own/any")
     sh(STORE, "mkdir 'second/My Files'")
     steps = Steps.begin(INIT + "'http://second:9002/My Files' -o space.yaml", "curl -f -X PUT -d 1 $STORE_URL/a")
@@ -300,6 +308,16 @@ def job_with_a_role():
     assert "bucket in its path" in (said := sh(JOB1, by_host)), said
     assert sh(GATE, "mc cat store/lake/job/who") == "job2"
 
+    # A policy for the role spares other users of the store. The job keeps its own signature.
+    sh(STORE, "\n".join(indented(sh(GATE, "fencegate lock-down -c 0.yaml --undo"))))
+    steps = Steps.begin(f"{INIT} -o role.yaml --lock-down account http://store:9002/lake/job", job)
+    steps.assert_open()
+    policy = json.loads((sts.FOLDER / "policy").read_text())
+    policy["Statement"] += json.loads(steps.lines(""))["Statement"]
+    sh(GATE, "mc admin policy create store job /dev/stdin", json.dumps(policy))
+    steps.assert_closed()
+    assert attempt(JOB1, f"AWS_ENDPOINT_URL_S3=http://store:9002 WHO=late; export AWS_ENDPOINT_URL_S3; {job}").returncode != 0
+
 
 LIKE_AMAZON = """
 import http.server
@@ -329,6 +347,13 @@ def amazons_name():
     statement = json.loads(steps.lines(""))
     assert statement["Resource"] == "arn:aws:s3:::lake/job/*"
     assert set(statement["Condition"]["NotIpAddressIfExists"].values()) == {GATE.address}
+    assert indented(sh(GATE, "fencegate lock-down")) == steps.lock_down
+
+    steps = Steps(sh(GATE, f"AWS_ACCESS_KEY_ID=job AWS_SECRET_ACCESS_KEY={PASSWORD} {INIT} http://db/lake/job -o keys.yaml"))
+    [statement] = json.loads(steps.lines(""))["Statement"]
+    assert statement["Effect"] == "Deny" and statement["Resource"] == ["arn:aws:s3:::lake", "arn:aws:s3:::lake/job/*"]
+    assert statement["Condition"] == {"StringNotEquals": {"aws:Referer": sh(GATE, "cat keys.referer").strip()}}
+    assert indented(sh(GATE, "fencegate lock-down -c keys.yaml")) == steps.lock_down
 
 
 def gate_with_a_role():

@@ -98,7 +98,16 @@ def redis():
     for _ in range(2):
         sh(GATE, lock_down)
     steps.assert_closed()
+    assert indented(sh(GATE, "fencegate lock-down")) == steps.lock_down
+    sh(GATE, "\n".join(indented(sh(GATE, "fencegate lock-down --undo"))))
+    steps.assert_open()
+    sh(GATE, lock_down)
+    steps.assert_closed()
     assert sh(JOB1, "redis-cli -h store GET a") == "job2\n"
+
+
+def indented(text):
+    return re.findall(r"^    (.*)", text, re.MULTILINE)
 
 
 class Steps:
@@ -106,7 +115,7 @@ class Steps:
 
     def __init__(self, text, allowed_warning=None):
         self.text = text
-        parts = [re.findall(r"^    (.*)", part, re.MULTILINE) for part in re.split(r"\n\d\. ", self.text)]
+        parts = [indented(part) for part in re.split(r"\n\d\. ", self.text)]
         _, [self.serve], preparation, [self.hold], self.lock_down, [self.verify] = parts
         self.preparation = "".join(f"{line}\n" for line in preparation)
         # The parts of the lock-down, as they are pasted.

@@ -2,6 +2,7 @@
 
 mod access;
 mod addresses;
+mod changes;
 mod direct;
 mod guard;
 mod guides;
@@ -122,6 +123,10 @@ fn with_programs(programs: &[&str], script: &str, scene: &str) {
     if has_from_conda(programs) {
         on_several_hosts(script, scene);
     }
+}
+
+fn with_minio(script: &str, scene: &str) {
+    with_programs(&["minio-server/bin/minio"], script, scene);
 }
 
 fn on_several_hosts(script: &str, scene: &str) {

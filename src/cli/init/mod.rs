@@ -2,6 +2,7 @@
 
 mod adding;
 mod file;
+mod migration;
 mod trial;
 
 use std::collections::HashSet;
@@ -10,16 +11,18 @@ use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
 
-use self::file::{Changed, NewFiles};
+use self::file::NewFiles;
+pub(super) use self::migration::migrate;
 use super::failed::{Failed, print};
 use super::store::id;
 use super::text::plain;
+use crate::base::lock_down::LockDown;
 use crate::config::Problem;
 use crate::endpoint::Endpoint;
 use crate::gate::Config;
 use crate::protocols;
 use crate::setup::draft::existing::Existing;
-use crate::setup::draft::{Draft, LockDown, Role, Start, Wishes};
+use crate::setup::draft::{Draft, Role, Start, Wishes};
 use crate::setup::guard::{NamedGuard, Pattern, TableName, WrongName};
 use crate::setup::init::{add_all, is_one_database, read};
 
@@ -122,8 +125,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     warnings
         .iter()
         .for_each(|warning| eprintln!("warning: {warning}"));
-    let change = changed.as_ref().map(|Changed { shown, .. }| &**shown);
-    let steps = draft.next_steps(output, change, &start);
+    let steps = draft.next_steps(output, &start);
     let lines: Vec<_> = steps.lines().map(plain).collect();
     print(&lines.join("\n"))
 }
@@ -152,8 +154,7 @@ impl Arguments {
         has_keys.map_err(|error| Failed::now(plain(&format!("{error}. Nothing was written"))))?;
         if has_password {
             draft.steps.note(
-                "The commands below lack the passwords of your URLs. Put them back into each URL, unless the job and fencegate \
-                 find them in PGPASSWORD, MYSQL_PWD, REDISCLI_AUTH or FENCEGATE_STORE_PASSWORD.",
+                "The commands below lack the passwords of your URLs. Put them back, unless they are in the job's variables.",
             );
         }
         Ok(draft)
@@ -235,7 +236,7 @@ fn lock_name(text: &str) -> Result<String, &'static str> {
         .ok_or("use letters, digits and - _ . / :")
 }
 
-fn networks(text: &str) -> io::Result<Vec<IpNet>> {
+pub(super) fn networks(text: &str) -> io::Result<Vec<IpNet>> {
     match text.trim().parse::<IpNet>() {
         Ok(network) => Ok(vec![network.trunc()]),
         Err(_) => Ok(std::net::ToSocketAddrs::to_socket_addrs(&(text.trim(), 0))?

@@ -14,6 +14,7 @@ use crate::cli::process::{because, make_folder, start_logged, this_program, wait
 use crate::cli::text::plain;
 use crate::config::as_written;
 use crate::net::{Stream, ask, dial};
+use crate::report::is_copied_user;
 use crate::setup::draft::Draft;
 
 /// The settings of the trial's gate, and its addresses.
@@ -68,7 +69,8 @@ async fn with_gate(draft: &Draft, text: &str, folder: &Path, log: &Path) -> Resu
                 .last()
                 .map(|line| format!("\nThe gate's last warning: {line}"));
             return Err(Failed::now(format!(
-                "{mismatch}. {CURE}{}",
+                "{mismatch}. {}{}",
+                trial.cure(&way.listener),
                 last.unwrap_or_default()
             )));
         }
@@ -111,6 +113,17 @@ impl Trial {
             ports,
         })
     }
+
+    /// What to do if a read through this listener differs.
+    fn cure(&self, name: &str) -> &'static str {
+        let mut listeners = self.settings["listeners"].as_array().into_iter().flatten();
+        let listener = listeners.find(|one| one["name"] == name).unwrap_or(&Value::Null);
+        let own = &listener["upstream"]["credentials"]["s3"];
+        match own.is_object() && access_key(own) != access_key(&listener["clients"][0]["s3"]) {
+            true => CURE_OF_RIGHTS,
+            false => CURE,
+        }
+    }
 }
 
 /// The listener without the demands that only the job's hosts can meet.
@@ -122,7 +135,23 @@ fn for_this_host(mut listener: Value, bind: SocketAddr) -> Value {
             map.remove(key);
         }
     }
+    // The lock-down of this draft ends the gate's own user, which lacks the rights for a new bucket.
+    let of_job = listener.pointer("/clients/0/s3").cloned().unwrap_or_default();
+    let has_secret = listener.pointer("/upstream/referer_file").is_some();
+    if let Some(own) = listener.pointer_mut("/upstream/credentials/s3")
+        && has_secret
+        && access_key(own).is_some_and(|key| is_copied_user(&key))
+    {
+        for key in ["access_key_file", "secret_key_file"] {
+            own[key] = of_job[key].clone();
+        }
+    }
     listener
+}
+
+fn access_key(keys: &Value) -> Option<String> {
+    let text = std::fs::read_to_string(keys["access_key_file"].as_str()?).ok()?;
+    Some(text.trim().to_owned())
 }
 
 async fn is_ready(admin: SocketAddr) -> io::Result<bool> {
@@ -132,5 +161,7 @@ async fn is_ready(admin: SocketAddr) -> io::Result<bool> {
     Ok(answer.status().is_success())
 }
 
+const CURE_OF_RIGHTS: &str =
+    "The gate has a user or a role of its own, so give that the job's rights for this place";
 const CURE: &str = "The job would get the same. Name the one server that takes its writes, with the host name and the options for TLS \
     that the job has, and let the store treat the gate's requests as it treats the job's";

@@ -16,6 +16,7 @@ mod h1;
 mod h2;
 mod login;
 mod redirect;
+mod referer;
 mod request;
 mod settings;
 mod side;

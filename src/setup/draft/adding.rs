@@ -49,11 +49,19 @@ impl Draft {
         Ok(draft)
     }
 
+    /// A draft that only changes the listeners of this file.
+    pub fn of_file(existing: Existing, file: &Path) -> io::Result<Draft> {
+        let mut draft = Draft::empty(file, Wishes::default())?;
+        draft.existing = existing;
+        Ok(draft)
+    }
+
     fn reserve_names(&mut self) {
         let Existing {
             listeners,
             locks,
             admin,
+            ..
         } = &self.existing;
         let binds = listeners
             .iter()
@@ -94,6 +102,7 @@ impl Draft {
 
     /// Adds rules to a listener of the file. Returns the `HOST:PORT` at which the jobs reach it.
     pub fn extend(&mut self, listener: &Listener, rules: Vec<Yaml>, place: Position) -> String {
+        self.extended.push(listener.name.clone());
         self.changes.push(Change {
             list: List::Rules(listener.index),
             kind: match place {
@@ -109,6 +118,16 @@ impl Draft {
             .next()
             .and_then(|port| port.parse().ok());
         self.address_for_jobs(SocketAddr::new(ip.unwrap_or(self.ip), port.unwrap_or_default()))
+    }
+
+    /// Gives a listener of the file the key `upstream.referer_file`. Returns its value.
+    pub fn add_referer_file(&mut self, listener: &Listener) -> io::Result<String> {
+        let path = self.referer_file()?;
+        self.changes.push(Change {
+            list: List::Upstream(listener.index),
+            kind: Kind::AddKey("referer_file", path.clone()),
+        });
+        Ok(path)
     }
 
     /// Removes rules from a listener of the file. This must come before its other changes.

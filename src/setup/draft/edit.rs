@@ -1,4 +1,4 @@
-//! Changes the lists of a file that people have edited. All other lines stay as they are, with their comments.
+//! Changes the lists and maps of a file that people have edited. All other lines stay as they are, with their comments.
 //!
 //! YAML has many spellings, and an alias can carry a change to a second place. So each change can also be made to the
 //! file's values, and the caller compares the results.
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::Yaml;
 
-/// A change of one list.
+/// A change of one list or map.
 pub(crate) struct Change {
     pub(super) list: List,
     pub(super) kind: Kind,
@@ -21,12 +21,16 @@ pub(super) enum List {
     Listeners,
     /// Those of the listener with this index.
     Rules(usize),
+    /// The keys of that listener's `upstream`.
+    Upstream(usize),
 }
 
 pub(super) enum Kind {
     Append(Vec<Yaml>),
     Prepend(Vec<Yaml>),
     Remove(usize),
+    /// For a map that lacks this key.
+    AddKey(&'static str, String),
 }
 
 /// A value of the file, and where it begins and ends. The places count bytes.
@@ -46,8 +50,10 @@ impl Change {
             List::Locks => root.value("locks"),
             List::Listeners => root.value("listeners"),
             List::Rules(index) => root.value("listeners")?.children.get(index)?.value("rules"),
+            List::Upstream(index) => root.value("listeners")?.children.get(index)?.value("upstream"),
         };
         let (from, to, new) = match (list, &self.kind) {
+            (Some(map), Kind::AddKey(key, value)) => first_key(text, map, key, value)?,
             (Some(list), _) if text[list.start..].starts_with('[') => self.in_brackets(list)?,
             (Some(list), _) => self.in_lines(text, list)?,
             (None, Kind::Append(locks)) if matches!(self.list, List::Locks) => {
@@ -69,12 +75,14 @@ impl Change {
             List::Locks => &mut file["locks"],
             List::Listeners => &mut file["listeners"],
             List::Rules(index) => &mut file["listeners"][index]["rules"],
+            List::Upstream(index) => &mut file["listeners"][index]["upstream"],
         };
         let mut items = list.as_array().cloned().unwrap_or_default();
         match &self.kind {
             Kind::Append(new) => items.extend(new.iter().map(Yaml::as_written)),
             Kind::Prepend(new) => drop(items.splice(0..0, new.iter().map(Yaml::as_written))),
             Kind::Remove(index) => drop(items.remove(*index)),
+            Kind::AddKey(key, value) => return list[key] = Yaml::from(&**value).as_written(),
         }
         *list = items.into();
     }
@@ -93,6 +101,7 @@ impl Change {
                 let next = list.children.get(index + 1)?;
                 (list.children[*index].start, next.start, String::new())
             }
+            (Kind::AddKey(..), _) => return None,
         })
     }
 
@@ -101,6 +110,7 @@ impl Change {
             Kind::Append(_) => list.children.len().checked_sub(1)?,
             Kind::Prepend(_) => 0,
             Kind::Remove(index) => index,
+            Kind::AddKey(..) => return None,
         };
         let (start, end, indent) = lines_of_item(text, list.children.get(index)?)?;
         let lines = |items: &[Yaml]| indented(&Yaml::List(items.to_vec()), indent);
@@ -115,8 +125,23 @@ impl Change {
                 let comments = text[start..end].lines().filter(|line| is_comment(line));
                 (start, end, comments.flat_map(|line| [line, "\n"]).collect())
             }
+            Kind::AddKey(..) => return None,
         })
     }
+}
+
+/// A new key, before the first one of the map.
+fn first_key(text: &str, map: &Node, key: &str, value: &str) -> Option<(usize, usize, String)> {
+    let at = map.children.first()?.start;
+    let after = match text[map.start..].starts_with('{') {
+        true => ", ".to_owned(),
+        false => format!("\n{}", " ".repeat(at - line_start(text, at))),
+    };
+    Some((
+        at,
+        at,
+        format!("{key}: {}{after}", Yaml::from(value).without_comments()),
+    ))
 }
 
 /// The key `locks`, before the listeners.

@@ -1,4 +1,4 @@
-//! The file that `init --add` extends: which job has which data there. A job is known by its lock.
+//! The file that `init --add` and `lock-down` read: which job has which data there. A job is known by its lock.
 //!
 //! Whatever may be the same data counts as the same, because two fences for one resource protect nothing.
 
@@ -10,6 +10,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::net::lookup_host;
 
+use crate::base::lock_down::LockDown;
 use crate::base::url::{Host, Parts};
 use crate::endpoint::{Endpoint, Protocol, SCHEMES};
 
@@ -21,6 +22,8 @@ pub(crate) struct Existing {
     #[serde(default)]
     pub(super) locks: Option<Vec<Lock>>,
     pub(super) admin: Option<Admin>,
+    #[serde(default)]
+    store: Value,
 }
 
 #[derive(Deserialize)]
@@ -46,6 +49,7 @@ pub(crate) struct Listener {
     pub(super) allow: Option<Allow>,
     pub(super) tls: Option<Tls>,
     pub upstream: Value,
+    pub lock_down: Option<LockDown>,
     #[serde(default)]
     pub clients: Value,
     #[serde(default)]
@@ -106,6 +110,14 @@ impl Existing {
         Ok(existing)
     }
 
+    pub(crate) fn listeners(&self) -> &[Listener] {
+        &self.listeners
+    }
+
+    pub(crate) fn may_have_several_gates(&self) -> bool {
+        self.store["kind"] == "etcd"
+    }
+
     pub(super) fn of_owner(&self, owner: &Owner) -> impl Iterator<Item = &Listener> {
         let has_rule = move |listener: &&Listener| listener.fenced().any(|rule| rule.owner == *owner);
         self.listeners.iter().filter(has_rule)
@@ -145,6 +157,16 @@ impl Listener {
     /// The rules that compare tokens.
     pub(crate) fn fenced(&self) -> impl Iterator<Item = &Rule> {
         self.rules().iter().filter(|rule| rule.owner != Owner::Nobody)
+    }
+
+    /// The entries of `clients` that may write.
+    pub(crate) fn writers(&self) -> impl Iterator<Item = &Value> {
+        let clients = self.clients.as_array().into_iter().flatten();
+        clients.filter(|client| client["read_only"] != true)
+    }
+
+    pub(crate) fn referer_file(&self) -> Option<&str> {
+        self.upstream["referer_file"].as_str()
     }
 
     /// Whether it names an HTTP store as this URL does.

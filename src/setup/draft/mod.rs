@@ -9,6 +9,7 @@ mod role;
 mod service;
 mod steps;
 mod tls;
+mod upstream;
 mod yaml;
 
 use std::collections::HashSet;
@@ -29,9 +30,12 @@ pub(crate) use self::steps::{LockStep, Proxy, Start, shell};
 use self::tls::GateTls;
 pub(crate) use self::yaml::{Yaml, yaml};
 use super::guard::{Pattern, TableName};
+use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 
 pub(crate) struct Draft {
+    /// The whole path of the configuration.
+    file: String,
     /// The configuration's path without its extension. The names of the other files begin with it.
     stem: String,
     pub wishes: Wishes,
@@ -49,8 +53,14 @@ pub(crate) struct Draft {
     taken: HashSet<String>,
     admin: Yaml,
     listeners: Vec<Yaml>,
+    /// Those of the new listeners.
+    new_names: Vec<String>,
     /// Those of the existing listeners.
     changes: Vec<Change>,
+    /// The names of those that get more rules.
+    extended: Vec<String>,
+    /// The file with the secret of the lock-down, if this draft has made it.
+    new_referer_file: Option<String>,
     pub resources: Resources,
     /// Each file with its secret.
     pub secrets: Vec<(String, String)>,
@@ -72,6 +82,7 @@ pub(crate) struct TrialRead {
 }
 
 /// The options of `init`.
+#[derive(Default)]
 pub(crate) struct Wishes {
     pub lock_name: Option<String>,
     pub jobs: Vec<IpNet>,
@@ -82,14 +93,6 @@ pub(crate) struct Wishes {
     /// `None` leaves the choice to what each store shows.
     pub lock_down: Option<LockDown>,
     pub role: Role,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum LockDown {
-    /// Close the store to the job's account. This spares other applications, but needs an administrator's rights.
-    Account,
-    /// Let only the gate's address reach the store. The lock must then live elsewhere.
-    Network,
 }
 
 impl Wishes {
@@ -118,6 +121,7 @@ impl Draft {
             .map(|(cert, key)| GateTls::read(cert, key, ip));
         let wrong = |error| io::Error::new(io::ErrorKind::InvalidInput, format!("--tls-cert: {error}"));
         Ok(Draft {
+            file: whole_path(output)?,
             stem: whole_path(&output.with_extension(""))?,
             wishes,
             marks_id: None,
@@ -129,7 +133,10 @@ impl Draft {
             taken: HashSet::new(),
             admin: Yaml::Absent,
             listeners: Vec::new(),
+            new_names: Vec::new(),
             changes: Vec::new(),
+            extended: Vec::new(),
+            new_referer_file: None,
             resources: Resources::default(),
             secrets: Vec::new(),
             ways: Vec::new(),
@@ -144,14 +151,33 @@ impl Draft {
             .map_or(is_hosted, |wish| wish == LockDown::Network)
     }
 
+    /// The key `lock_down` of a listener. A later run must choose the same, even if it can't ask the store.
+    pub fn lock_down_key(&self, is_by_network: bool) -> Yaml {
+        let by_wish = self.wishes.lock_down.map(|_| "account");
+        yaml! { lock_down: is_by_network.then_some("network").or(by_wish) }
+    }
+
+    /// All listeners of a file have one secret for their lock-downs. The names of the file's policies come from it.
+    pub fn referer_file(&mut self) -> io::Result<String> {
+        let known = self.existing.listeners.iter().find_map(|one| one.referer_file());
+        if let Some(path) = known.or(self.new_referer_file.as_deref()) {
+            return Ok(path.to_owned());
+        }
+        let path = self.secret("referer", &random_secret()?)?;
+        Ok(self.new_referer_file.insert(path).clone())
+    }
+
+    /// The indented line that runs the script of this listener's lock-down.
+    pub fn run_line(&self, listener: &str) -> String {
+        super::lock_down::run_line(&self.file, listener)
+    }
+
     /// Without a token, each user of this host could change marks.
     fn admin(&mut self) -> io::Result<Yaml> {
-        let mut token = [0; 20];
-        getrandom::fill(&mut token).map_err(io::Error::other)?;
         let bind = self.free_address(Ipv4Addr::LOCALHOST.into(), ADMIN_PORT);
         Ok(yaml! {
             bind: (bind.port() != ADMIN_PORT).then(|| bind.to_string()),
-            token_file: self.secret("admin-token", &crate::base::hex(&token))?,
+            token_file: self.secret("admin-token", &random_secret()?)?,
             open_reads: "true",
         })
     }
@@ -173,14 +199,14 @@ impl Draft {
         }
     }
 
-    /// The end of a lock-down that knows the gate by its address.
-    pub fn warning_of_one_host(&self) -> &'static str {
-        match self.wishes.jobs.contains(&self.ip.into()) {
-            true => {
-                "\nThis can't stop a job on the gate's own host, which has the same address. Give the gate another host, and name the job's with --jobs."
-            }
-            false => "",
+    /// Adds a lock-down that knows the gate by its address.
+    pub fn lock_down_by_address(&mut self, step: String) {
+        if self.wishes.jobs.contains(&self.ip.into()) {
+            self.steps.risk(
+                "A lock-down by address can't stop a job on the gate's own host. Give the gate another host, and name the job's with --jobs.",
+            );
         }
+        self.steps.lock_down(step);
     }
 
     /// This name, with a number if it is given out already.
@@ -203,6 +229,7 @@ impl Draft {
             tls: self.tls.as_ref().map(|tls| tls.keys.clone()),
         };
         self.listeners.push(start.and(keys));
+        self.new_names.push(name.into());
         self.address_for_jobs(bind)
     }
 
@@ -249,6 +276,12 @@ impl Draft {
         }
         self.secrets.push((path.clone(), secret.to_owned()));
         Ok(path)
+    }
+
+    /// The secret in a file that this draft has added.
+    pub fn secret_in(&self, path: &str) -> Option<String> {
+        let found = self.secrets.iter().find(|(own, _)| own == path);
+        found.map(|(_, secret)| secret.clone())
     }
 
     /// The entries of `locks` for the new resources.
@@ -299,6 +332,12 @@ fn address_for(jobs: &mut Vec<IpNet>) -> io::Result<IpAddr> {
     jobs.sort_unstable();
     jobs.dedup();
     Ok(ip)
+}
+
+fn random_secret() -> io::Result<String> {
+    let mut bytes = [0; 20];
+    getrandom::fill(&mut bytes).map_err(io::Error::other)?;
+    Ok(crate::base::hex(&bytes))
 }
 
 pub(crate) fn whole_path(path: &Path) -> io::Result<String> {

@@ -47,11 +47,6 @@ impl Draft {
     pub fn resource(&mut self, name: String, target: &Target<'_>) -> String {
         let known = self.resource_in_file(target);
         let known = known.or_else(|| self.resources.related(target).next().map(str::to_owned));
-        if let Some(known) = &known {
-            self.steps.note(format!(
-                "Several URLs share the resource {known}, because they may lead to the same data. Split it only if they can't."
-            ));
-        }
         let resource = known.unwrap_or_else(|| self.resources.add(name, target));
         self.warn_of_others(&resource, target);
         resource
@@ -82,9 +77,9 @@ impl Draft {
             .filter(|other| *other != resource)
             .collect();
         if !others.is_empty() {
-            self.steps.note(format!(
-                "Warning: {}: the new rules have the resource {resource}, and other rules have {}. init can't see whether they \
-                 can reach the same data. If they can, a late write can land, so give them one lock and one resource.",
+            self.steps.risk(format!(
+                "{}: if the resources {resource} and {} can reach the same data, a late write can land. Then give them one lock \
+                 and one resource.",
                 target.url.address(),
                 others.into_iter().collect::<Vec<_>>().join(", ")
             ));

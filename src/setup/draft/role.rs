@@ -8,7 +8,7 @@ use crate::clients::aws::{Keys, Source, StsUrl, WebIdentity, split_words};
 use crate::endpoint::variable_os;
 
 /// Where the gate gets its own keys for S3.
-#[derive(clap::Args, Clone)]
+#[derive(clap::Args, Clone, Default)]
 pub(crate) struct Role {
     /// The gate uses this role for S3, by web identity.
     #[arg(long = "role", value_name = "ARN", requires_all = ["role_token", "sts"])]

@@ -49,16 +49,15 @@ impl Draft {
             )
         });
         format!(
-            "\n2. Let the service send its locks' tokens, as docs/pools.md shows. They must all come from one lock service. \
-             Give its pool the gate's address:\n    export {}\n\
-             \n3. Lock down, so that the service can't write past the gate.\n{}\n\
-             \n4. Guard the tables. Until then, a write that forgets its lock passes. Put this SQL into a migration, or run it on \
-             a host of the service. docs/lock-down.md names the rights that it needs:\n{}\n\
-             \n5. See that it holds. On a host of the service, with its passwords, and with its lock service in LOCK_URL, such as \
-             redis://HOST or zookeeper://HOST:2181:\n    \
+            "2. Let the service send the tokens of one lock service, as docs/pools.md shows. Give its pool the gate's address:\n    \
+             export {}\n\
+             3. {}\n\
+             4. Guard the tables, or a write that forgets its lock passes. Put this SQL into a migration, or run it on \
+             a host of the service:\n{}\n\
+             5. Verify, on a host of the service, with its passwords, and with its lock service in LOCK_URL:\n    \
              fencegate verify --strict --lock \"$LOCK_URL\" --name fencegate-verify{}{}{}",
             shell(&steps.vias.concat()),
-            steps.lock_down.join("\n"),
+            self.lock_down_step(),
             steps.guards.join(" &&\n"),
             options("--via", &steps.vias),
             options("--store", &steps.stores),

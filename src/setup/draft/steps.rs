@@ -1,4 +1,5 @@
-//! What `init` prints. Each line that the user copies is indented.
+//! What `init` prints. Each line that the user copies is indented. It should fit on one screen, so it
+//! has only what is unsafe or lost in this set-up. The manual has the rest.
 
 use std::path::Path;
 
@@ -9,15 +10,17 @@ use super::Draft;
 pub(crate) struct Steps {
     /// What each store is.
     pub found: Vec<String>,
-    /// Who gets in, and what the job loses.
+    /// What the job loses, or must know.
     notes: Vec<String>,
+    /// What is unsafe even after the last step.
+    risks: Vec<String>,
     /// Each is `NAME=URL`.
     pub vias: Vec<String>,
     /// The job must sign for the store's own name, so it takes the local port as its proxy.
     pub proxy: Option<Proxy>,
     /// For `verify`.
     pub stores: Vec<String>,
-    pub lock_down: Vec<String>,
+    pub(super) lock_down: Vec<String>,
     /// The commands that install the guards.
     pub(super) guards: Vec<String>,
     pub lock: Option<LockStep>,
@@ -55,65 +58,56 @@ pub(crate) struct LockStep {
 
 impl Steps {
     pub fn note(&mut self, note: impl Into<String>) {
-        let note = note.into();
-        if !self.notes.contains(&note) {
-            self.notes.push(note);
-        }
+        add_once(&mut self.notes, note.into());
+    }
+
+    pub fn risk(&mut self, risk: impl Into<String>) {
+        add_once(&mut self.risks, risk.into());
+    }
+
+    pub fn lock_down(&mut self, step: String) {
+        add_once(&mut self.lock_down, step);
+    }
+}
+
+fn add_once(lines: &mut Vec<String>, line: String) {
+    if !lines.contains(&line) {
+        lines.push(line);
     }
 }
 
 impl Draft {
-    /// The gate checks the job's login for this store, and has it in these files.
-    pub fn note_login(&mut self, store: &str, files: &str) {
-        self.steps.note(format!(
-            "{store}: the gate takes only the job's login, also for reads. If you change or revoke it at the store, change {files} \
-             too."
-        ));
+    /// The gate checks the job's login for a store.
+    pub fn note_login(&mut self) {
+        self.steps
+            .risk("A login that you revoke at a store can raise marks until you remove it at the gate.");
     }
 
     pub fn note_no_login(&mut self, store: &str, why: &str) {
-        self.steps.note(format!(
-            "{store}: the gate checks no login, because {why}. Each program on {} can raise marks there, and so shut out the job.",
+        self.steps.risk(format!(
+            "{store}: each program on {} can raise marks. The gate checks no login, because {why}.",
             self.hosts()
         ));
     }
 
-    /// `change` shows what `--add` has changed in the file.
-    pub fn next_steps(&self, output: &Path, change: Option<&str>, start: &Start) -> String {
+    pub fn next_steps(&self, output: &Path, start: &Start) -> String {
         let steps = &self.steps;
         let file = shell(&output.to_string_lossy());
-        let mut lines: Vec<_> = steps
-            .found
-            .iter()
-            .map(|found| format!("Found {found}."))
-            .collect();
-        lines.push(change.map_or(format!("Wrote {file}."), |change| {
-            format!("Changed {file}:\n{change}")
-        }));
-        lines.extend(
-            self.secrets
-                .iter()
-                .map(|(path, _)| format!("Wrote {path}, which only you can read.")),
-        );
-        lines.extend(change.is_none().then(|| self.note_on_marks(&file)));
-        let listeners = if change.is_some() {
-            "this job's listeners"
-        } else {
-            "the gate"
-        };
-        lines.push(format!("\nOnly {} can connect to {listeners}.", self.hosts()));
-        lines.extend(self.lends_address().then(|| LENT_ADDRESS.into()));
+        let mut lines = Vec::from_iter(steps.found.iter().map(|found| format!("Found {found}.")));
+        lines.push(self.written(&file, start));
+        lines.push(format!("Only {} can connect.", self.hosts()));
         lines.extend(steps.notes.clone());
-        lines.extend(self.note_on_tls());
+        lines.extend(self.tls.is_some().then(|| PRIVATE_AUTHORITY.into()));
+        let risks = self.risks(&file, start);
+        lines.extend((!risks.is_empty()).then(|| "\nStill unsafe after the last step:".into()));
+        lines.extend(risks.iter().map(|risk| format!("* {risk}")));
         lines.push(match start {
-            Start::Serve => format!("\n1. Start the gate on this host:\n    fencegate serve -c {file}"),
+            Start::Serve => format!("\n1. Start the gate:\n    fencegate serve -c {file}"),
             Start::Unknown => format!(
-                "\n1. init sees no gate that runs with this file. If there is one, let it read the file with `fencegate reload`. Otherwise start it:\n    \
+                "\n1. init sees no gate that runs with this file. If there is one, run `fencegate reload`. Otherwise start it:\n    \
                  fencegate serve -c {file}"
             ),
-            Start::Reload => format!(
-                "\n1. Let the running gate read the file. It needs no restart, and the marks stay:\n    fencegate reload -c {file}"
-            ),
+            Start::Reload => format!("\n1. Let the running gate read the file:\n    fencegate reload -c {file}"),
             Start::Restart(keys) => format!(
                 "\n1. The gate needs a restart, because it runs with another value for {}. Stop it, and start it again:\n    \
                  fencegate serve -c {file}",
@@ -124,7 +118,52 @@ impl Draft {
             true => self.steps_of_job(),
             false => self.steps_of_service(),
         });
+        lines.push(
+            "\n`fencegate lock-down` prints the lock-down again. docs/changes.md has the later tasks.".into(),
+        );
         lines.join("\n")
+    }
+
+    fn written(&self, file: &str, start: &Start) -> String {
+        let secrets = match self.secrets.len() {
+            0 => String::new(),
+            1 => " and 1 private file beside it".into(),
+            count => format!(" and {count} private files beside it"),
+        };
+        if matches!(start, Start::Serve) {
+            return format!(
+                "Wrote {file}{secrets}. Keep {} on a lasting disk.",
+                self.marks_folder()
+            );
+        }
+        let lists = [
+            ("New listeners", &self.new_names),
+            ("More rules in", &self.extended),
+        ];
+        let lists = lists.iter().filter(|(_, names)| !names.is_empty());
+        let lists = lists.map(|(what, names)| format!(" {what}: {}.", names.join(", ")));
+        format!("Wrote {file}{secrets}.{}", String::from_iter(lists))
+    }
+
+    fn risks(&self, file: &str, start: &Start) -> Vec<String> {
+        let mut risks = Vec::new();
+        if matches!(start, Start::Serve) && self.marks_id.is_none() {
+            risks.push(format!(
+                "A gate that loses its marks accepts old tokens. Use init --strict, or `fencegate store identify -c {file}`."
+            ));
+        }
+        if self.lends_address() && self.tls.is_none() {
+            let loss = match self.steps.has_tls {
+                true => {
+                    "The store has TLS, but the way to the gate has none, so logins and data cross the network unencrypted"
+                }
+                false => "The listeners have no TLS",
+            };
+            risks.push(format!("{loss}. init takes --tls-cert and --tls-key."));
+        }
+        risks.extend(self.lends_address().then(|| LENT_ADDRESS.into()));
+        risks.extend(self.steps.risks.clone());
+        risks
     }
 
     fn steps_of_job(&self) -> String {
@@ -156,58 +195,25 @@ impl Draft {
             None => Default::default(),
         };
         let advice = match self.is_known_job {
-            true => "Keep the --via that it has for its other stores, and give each its own variable",
-            false => "It must take its addresses from the variables of --via",
+            true => ". Keep the --via of its other stores, each with its own variable",
+            false => ", with its addresses from the variables of --via",
         };
         format!(
-            "\n2. {preparation}{elsewhere}\n\
-             \n3. Run the job, on each of its hosts. {advice}:\n    {variables}fencegate hold --strict {common}{for_hold} -- ./job\n\
-             \n4. Lock down, so that the job can't write past the gate. docs/lock-down.md has the way back.\n{}\n\
-             \n5. See that it holds. On a host of the job, with the job's passwords:\n    fencegate verify --strict {common}{for_verify}{}{}",
-            steps.lock_down.join("\n"),
+            "2. {preparation}{elsewhere}\n\
+             3. Run the job{advice}:\n    {variables}fencegate hold --strict {common}{for_hold} -- ./job\n\
+             4. {}\n\
+             5. Verify, on a host of the job and with its passwords:\n    fencegate verify --strict {common}{for_verify}{}{}",
+            self.lock_down_step(),
             options("--store", &steps.stores),
             if steps.is_anonymous { " --anonymous" } else { "" },
         )
     }
 
-    fn note_on_marks(&self, file: &str) -> String {
-        let folder = self.marks_folder();
-        match self.marks_id {
-            Some(_) => format!(
-                "The marks are in {folder}. The gate starts only with that folder, so keep it on a lasting disk."
-            ),
-            None => format!(
-                "If the gate ever loses {folder}, it begins anew, and accepts old tokens. To prevent that, use init --strict, or run \
-                 `fencegate store identify -c {file}` after step 1."
-            ),
-        }
-    }
-
-    fn note_on_tls(&self) -> Option<String> {
-        if self.tls.is_some() {
-            return Some("If the gate's certificate has a private authority, name that in SSL_CERT_FILE on the job's hosts.".into());
-        }
-        let loss = match self.steps.has_tls {
-            true => {
-                "Warning: the store has TLS, but the way to the gate has none, so logins and data cross the network unencrypted"
-            }
-            false => "The listeners have no TLS",
-        };
-        self.lends_address().then(|| {
-            format!(
-                "{loss}. For TLS, {}.",
-                self.run_again("--tls-cert FILE --tls-key FILE")
-            )
-        })
-    }
-
-    /// How to get a draft with other options.
-    pub fn run_again(&self, options: &str) -> String {
-        let undo = match self.existing.listeners.is_empty() {
-            true => "remove the written files",
-            false => "undo the lines with + and - in the file",
-        };
-        format!("{undo} before step 1, and run init again with {options}")
+    pub(super) fn lock_down_step(&self) -> String {
+        format!(
+            "Lock down the stores. If another application shares a user, first give it its own.\n{}",
+            self.steps.lock_down.join("\n")
+        )
     }
 }
 
@@ -229,8 +235,9 @@ pub(crate) fn shell(text: &str) -> String {
     }
 }
 
-const LENT_ADDRESS: &str =
-    "The stores see this host's address in place of theirs, so give it no right by address that they lack.";
+const PRIVATE_AUTHORITY: &str =
+    "If the gate's certificate has a private authority, name that in SSL_CERT_FILE on the job's hosts.";
+const LENT_ADDRESS: &str = "The job gets each right that a store gives to this host's address.";
 const CHOOSE_LOCK: &str = "Set LOCK_URL to a lock service that the job reaches directly: etcd://HOST:2379, kubernetes://NAMESPACE, \
     zookeeper://HOST:2181, postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, or redis://HOST on another server than the job's data.";
 const LOCK_VARIABLE: &str = "\"$LOCK_URL\"";

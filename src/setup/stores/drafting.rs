@@ -1,11 +1,11 @@
-//! The checks, keys and lock-downs that the drafts of several stores have.
+//! The checks and keys that the drafts of several stores have.
 
-use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::IpAddr;
 
 use tokio::net::lookup_host;
 
+use crate::base::encoding::text_of;
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
 use crate::hold::{NoReport, Question};
@@ -53,7 +53,7 @@ pub(super) fn upstream_tls(draft: &mut Draft, url: &Endpoint) -> io::Result<Opti
 }
 
 /// This host's address on the way to a store.
-pub(super) async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
+pub(in crate::setup) async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
     source_for(
         lookup_host(url.address())
             .await?
@@ -63,48 +63,11 @@ pub(super) async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
     )
 }
 
-/// The gate's address, and those of the servers that must still reach each other.
-pub(super) async fn with_peers(
-    gate: IpAddr,
-    servers: &[String],
-    sentinels: &[String],
-) -> io::Result<Vec<IpAddr>> {
-    let mut allowed = BTreeSet::from([gate]);
-    for peer in servers.iter().filter(|_| servers.len() > 1).chain(sentinels) {
-        allowed.extend(lookup_host(peer).await?.map(|address| address.ip()));
-    }
-    Ok(allowed.into_iter().collect())
-}
-
-/// A lock-down that leaves these servers open only to these addresses. `servers` has `HOST:PORT`, or several with commas.
-/// One call of `nft` changes all or nothing, and each port has a chain that a second run replaces.
-pub(super) fn firewall(servers: &str, allowed: &[IpAddr]) -> String {
-    let ports = servers.split(',').filter_map(|server| server.rsplit(':').next());
-    let ports: BTreeSet<_> = ports.collect();
-    let mut commands = vec!["add table inet fencegate".to_owned()];
-    for port in ports {
-        let chain = format!("inet fencegate port_{port}");
-        commands.push(format!(
-            "add chain {chain} {{ type filter hook input priority -1; }}; flush chain {chain}"
-        ));
-        commands.extend(allowed.iter().map(|ip| {
-            let family = if ip.is_ipv6() { "ip6" } else { "ip" };
-            format!("add rule {chain} tcp dport {port} {family} saddr {ip} accept")
-        }));
-        commands.push(format!("add rule {chain} tcp dport {port} reject with tcp reset"));
-    }
-    format!(
-        "{servers}: shut out all but the gate, also readers, other applications and their locks. At a hosted store, take the job's \
-         hosts out of its security group, authorized networks or IP allow list, and put in {}. Behind NAT, that is the gate's public \
-         address, which the job must not share. On each host of a store of your own, run this, and keep the table in /etc/nftables.conf:\n    \
-         nft '{}'",
-        allowed
-            .iter()
-            .map(IpAddr::to_string)
-            .collect::<Vec<_>>()
-            .join(", "),
-        commands.join("; ")
-    )
+/// The secret in a file that the configuration names, as the gate reads it.
+pub(super) fn secret_in(path: &str) -> io::Result<String> {
+    let bytes = std::fs::read(path).map_err(|error| io::Error::other(format!("{path}: {error}")))?;
+    let text = text_of(&bytes).ok_or_else(|| io::Error::other(format!("{path} has no text")))?;
+    Ok(text.trim_ascii().to_owned())
 }
 
 pub(super) fn takes_any_password(cure: &str) -> io::Error {

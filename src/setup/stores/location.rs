@@ -72,7 +72,7 @@ async fn neighbours(draft: &Draft, url: &Endpoint) -> Vec<Listener> {
     draft.existing.at(url.protocol, &addresses, None).await
 }
 
-/// The listeners that the file has for this job at this server. It is an error if the file has one of the places.
+/// The listeners that the file has for this job at this server's address. It is an error if the file has one of the places.
 pub(super) fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io::Result<Vec<Listener>> {
     let url = places[0].url;
     let mut listeners = places[0].neighbours.clone();
@@ -83,7 +83,7 @@ pub(super) fn own_listeners(draft: &Draft, places: &[Location<'_>]) -> io::Resul
             }
         }
     }
-    listeners.retain(|listener| draft.has_alone(listener) && listener.has_url_of(url));
+    listeners.retain(|listener| draft.has_alone(listener));
     Ok(listeners)
 }
 
@@ -126,6 +126,14 @@ pub(super) async fn read_both_ways(way: &TrialRead, port: &OwnPort) -> Result<An
     })
 }
 
+/// The field `Server` of the store's answers.
+pub(super) async fn server_at(url: &Endpoint) -> io::Result<String> {
+    let place = Location::without_login(url).await;
+    let place =
+        place.map_err(|error| io::Error::other(format!("{} can't be asked: {error}", url.address())))?;
+    Ok(place.server().to_owned())
+}
+
 /// The status, and the code of an error of S3.
 pub(super) fn in_short(answer: &Response<Bytes>) -> String {
     let code = s3_code(answer).map(|code| format!(" ({code})"));
@@ -133,7 +141,7 @@ pub(super) fn in_short(answer: &Response<Bytes>) -> String {
 }
 
 impl<'u> Location<'u> {
-    async fn of(url: &'u Endpoint) -> io::Result<Location<'u>> {
+    async fn without_login(url: &'u Endpoint) -> io::Result<Location<'u>> {
         let mut place = Location {
             url,
             path: url.login().place,
@@ -144,6 +152,11 @@ impl<'u> Location<'u> {
             neighbours: Vec::new(),
         };
         place.anonymous = place.read(&Login::Anonymous).await?;
+        Ok(place)
+    }
+
+    async fn of(url: &'u Endpoint) -> io::Result<Location<'u>> {
+        let mut place = Location::without_login(url).await?;
         place.login = Login::after(&place.anonymous, url)
             .await?
             .unwrap_or(Login::Anonymous);

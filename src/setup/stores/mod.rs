@@ -1,8 +1,9 @@
-//! All that `init`, `verify` and `bypass` must know about a kind of store: one trait, and a folder for each kind.
+//! All that `init`, `lock-down`, `verify` and `bypass` must know about a kind of store: one trait, and a folder for each kind.
 //!
 //! `sql/` is what the databases share. S3 has the URLs of HTTP, so `http/` looks at the server, and leaves buckets to `s3/`.
 
 mod drafting;
+mod firewall;
 mod http;
 mod location;
 mod mysql;
@@ -17,13 +18,16 @@ use std::io;
 
 use async_trait::async_trait;
 
-pub(super) use self::redis::of_sentinels;
+pub(super) use self::drafting::source_for_store;
+use super::draft::existing::Listener;
 use super::draft::{Draft, TrialRead};
+use super::lock_down::{Request, Step};
 use super::outcome::Outcome;
 use super::place::{Gate, Place};
 use super::probe::{Probe, Verdict};
+use crate::base::url::Parts;
 use crate::clients::ClientError;
-use crate::endpoint::{Endpoint, Login, Protocol};
+use crate::endpoint::{Endpoint, Login, Protocol, Reading, UrlError};
 use crate::hold::{OwnPort, Token};
 use crate::report::Proof;
 
@@ -35,6 +39,14 @@ pub(super) fn of(url: &Endpoint) -> &'static dyn Store {
         Protocol::Postgres => &postgres::Postgres,
         Protocol::Mysql => &mysql::Mysql,
         Protocol::Tcp => &tcp::Tcp,
+    }
+}
+
+/// The store of this URL. Any node of a cluster names the others, and so does a Sentinel.
+pub(super) fn endpoint_of(parts: Parts<'_>) -> Result<Endpoint, UrlError> {
+    match Endpoint::of_store(parts, Reading::Application) {
+        Err(UrlError::Sentinels) => redis::of_sentinels(parts),
+        nodes => Ok(nodes?.remove(0)),
     }
 }
 
@@ -51,6 +63,14 @@ pub(super) trait Store {
     /// Inspects one server, and adds its listener, its rules and its lock-down to the draft. It only reads.
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>;
 
+    /// The step that closes this listener's store, or opens it again. It only reads.
+    async fn lock_down(&self, listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step>;
+
+    /// Adds what a listener of an earlier version lacks for the present lock-down.
+    async fn migrate(&self, _listener: &Listener, _url: &Endpoint, _draft: &mut Draft) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Makes the same read directly, and through the port. The answers should tell this store from others.
     async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError>;
 
@@ -63,6 +83,11 @@ pub(super) trait Store {
     /// Whether the gate could end a session of the job. `None` if the protocol has no way to do that.
     async fn proof(&self, _place: &Place, _gate: &Gate) -> Result<Option<Proof>, ClientError> {
         Ok(None)
+    }
+
+    /// Whether the job has more rights through the gate, which has taken its write, than at this server.
+    async fn compare_rights(&self, _place: &Place, _server: &Endpoint) -> Result<Outcome, ClientError> {
+        Ok(Outcome::Unknown("only S3 has this check".into()))
     }
 
     /// The accounts that a stranger tries without a password. `None` if a client needn't name one.

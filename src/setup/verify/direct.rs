@@ -57,7 +57,7 @@ fn judge(verdict: Verdict, address: &str, is_upstream: bool) -> Outcome {
             "{address} is a gate; give --store the address in its upstream.url"
         )),
         Verdict::Open(why) => Outcome::failure(format!(
-            "{address} is open: {why}. Lock it down, as `fencegate init` or docs/lock-down.md says. \
+            "{address} is open: {why}. Lock it down, as `fencegate lock-down` on the gate's host says. \
              A lock-down by address can't stop a job on the gate's host"
         )),
         Verdict::Unknown(why) => Outcome::Unknown(format!("{address}: {why}")),

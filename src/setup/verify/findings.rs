@@ -14,6 +14,7 @@ pub(crate) enum Check {
     CutUpload,
     Spellings,
     Proof,
+    Rights,
     Stranger,
     Guard,
 }
@@ -63,6 +64,7 @@ impl Check {
             Check::CutUpload => "cut-upload",
             Check::Spellings => "spellings",
             Check::Proof => "proof",
+            Check::Rights => "rights",
             Check::Stranger => "stranger",
             Check::Guard => "guard",
         }
@@ -81,7 +83,10 @@ impl<'p> Findings<'p> {
 
     pub(crate) fn checks(&self) -> Vec<Check> {
         let of_guards = self.needs_guards().then_some(Check::Guard);
-        Check::AT_EACH_PLACE.into_iter().chain(of_guards).collect()
+        let of_s3 = self.place.is_s3().then_some(Check::Rights);
+        let mut all = Vec::from_iter(Check::AT_EACH_PLACE.into_iter().chain(of_guards).chain(of_s3));
+        all.sort();
+        all
     }
 
     pub(super) fn needs_guards(&self) -> bool {

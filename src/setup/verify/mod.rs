@@ -2,13 +2,14 @@
 //!
 //! It first asks each gate what a write would raise (`find.rs`, `gates.rs`), so that the user can confirm that. Only then
 //! does it take the lock twice, and writes a scratch object with both tokens (`writes.rs`). Last, it tries the gate without
-//! a login (`strangers.rs`), and the store directly (`direct.rs`).
+//! a login (`strangers.rs`), and the store directly (`rights.rs`, `direct.rs`).
 
 mod direct;
 mod find;
 mod findings;
 mod gates;
 mod own_resource;
+mod rights;
 mod strangers;
 mod writes;
 
@@ -121,6 +122,9 @@ impl<'v> Verification<'v> {
                 if let Some(cure) = stores::of(place.url()).scratch(place).gap_in_spellings().await {
                     findings.note(Check::Spellings, Outcome::failure(cure.into()));
                 }
+            }
+            if place.is_s3() && findings.is_shown(Check::LateWrite) {
+                findings.note(Check::Rights, rights::check(place, is_strict).await);
             }
             direct::check(findings, is_strict, is_anonymous, &mut self.warnings).await;
             let why = match is_fenced && !self.trial.has_tokens {

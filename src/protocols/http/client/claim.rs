@@ -60,6 +60,7 @@ pub(super) fn report(
     };
     let mut report = Box::new(Report {
         knows_s3: settings.keys.s3.is_some(),
+        has_copied_user: settings.has_copied_user(),
         cuts_uploads: !gate.commits_at_first_byte(),
         ..gate.report_on(&scratch.claims, miss)
     });

@@ -11,6 +11,7 @@ use crate::gate::upstream::{Conn, Priority};
 use crate::marks::keeper::{Flight, Keeper, Work};
 use crate::protocols::http::answer::Answer;
 use crate::protocols::http::exchange::{Answered, CutWrite, Exchange, Failure, Remarks, RequestInfo};
+use crate::protocols::http::referer;
 use crate::protocols::http::side::{ClientSide, Next};
 
 impl<'a, S: ClientSide> Client<'a, S> {
@@ -36,7 +37,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
                         Err(answer) => return Box::pin(self.refuse_plan(plan, answer)).await,
                     },
                 };
-                if let Err(answer) = self.authorize() {
+                if let Err(answer) = self.authorize(plan) {
                     drop((flight, conn));
                     return Box::pin(self.refuse_plan(plan, answer)).await;
                 }
@@ -96,8 +97,11 @@ impl<'a, S: ClientSide> Client<'a, S> {
         Ok(conn)
     }
 
-    /// Puts the gate's credentials, if it has any, on the head in the outbox.
-    fn authorize(&mut self) -> Result<(), Answer> {
+    /// Puts the gate's secrets, if it has any, on the head in the outbox.
+    fn authorize(&mut self, plan: &Plan<'a>) -> Result<(), Answer> {
+        if let Some(secret) = self.gate.settings.referer_for(plan.facts.write, plan.rule) {
+            referer::add(secret, &mut self.space.outbox);
+        }
         match self.gate.settings.credentials() {
             Some(credentials) => credentials.current().authorize(&mut self.space.outbox),
             None => Ok(()),

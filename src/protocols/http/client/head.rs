@@ -14,6 +14,7 @@ use crate::protocols::http::body_end::BodyEnd;
 use crate::protocols::http::credentials::SignedChunks;
 use crate::protocols::http::exchange::open_request;
 use crate::protocols::http::login::LoggedIn;
+use crate::protocols::http::referer;
 use crate::protocols::http::request::{Facts, refuse_upgrade};
 use crate::protocols::http::side::ClientSide;
 use crate::protocols::http::{Errors, Gate};
@@ -217,14 +218,18 @@ impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
         }
     }
 
-    /// Whether the gate's credentials can be put on the head in the outbox. Returns the rewriter of a signed body.
+    /// Whether the gate's secrets can be put on the head in the outbox. Returns the rewriter of a signed body.
     fn check_signable(
         &self,
         outbox: &mut Buf,
         login: Option<&LoggedIn<'_>>,
         bucket: Option<&str>,
     ) -> Result<Option<Box<SignedChunks>>, Answer> {
-        let Some(credentials) = self.gate.settings.credentials().filter(|_| !self.is_question) else {
+        let settings = &self.gate.settings;
+        let Some(credentials) = settings.credentials().filter(|_| !self.is_question) else {
+            if settings.keys.upstream.referer_file.is_some() && self.facts.write && !self.facts.claims {
+                referer::check_unsigned(self.head)?;
+            }
             return Ok(None);
         };
         if let Some(login) = login {

@@ -35,6 +35,11 @@ const SHOWN: &[&[u8]] = &[
 const TAG_BYTES_MAX: usize = 16;
 
 impl Mask {
+    /// `None` if an answer with this status doesn't repeat the request.
+    pub(crate) fn for_status(status: u16) -> Option<Box<Mask>> {
+        matches!(status, 400 | 401 | 403).then(Box::default)
+    }
+
     /// The next piece of the body, as the client may see it.
     pub fn apply(&mut self, piece: &[u8]) -> Vec<u8> {
         piece

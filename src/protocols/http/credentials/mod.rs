@@ -22,6 +22,7 @@ use self::s3::{Keys, Signer};
 use super::answer::Answer;
 use crate::base::{Buf, Reason, Secret};
 use crate::clients::aws::Role;
+use crate::report::is_copied_user;
 
 /// How the gate logs in to the backend.
 #[derive(Clone)]
@@ -91,10 +92,20 @@ impl Login {
         }
     }
 
+    pub(super) fn is_copied_user(&self) -> bool {
+        match self {
+            Login::S3(Signer {
+                keys: Keys::Fixed(keys),
+                ..
+            }) => is_copied_user(keys.access_key_id()),
+            Login::S3(_) | Login::Fixed(..) => false,
+        }
+    }
+
     /// The mask for the body of an answer with this status, if the body could show the credentials.
     #[must_use]
     pub fn mask(&self, status: u16) -> Option<Box<Mask>> {
-        (matches!(self, Login::S3(_)) && matches!(status, 400 | 401 | 403)).then(Box::default)
+        Mask::for_status(status).filter(|_| matches!(self, Login::S3(_)))
     }
 }
 

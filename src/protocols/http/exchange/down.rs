@@ -4,6 +4,7 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use super::super::credentials::Mask;
 use super::super::side::ClientSide;
 use super::super::spliced::Unread;
 use super::{Exchange, Failure, Progress, Step};
@@ -156,6 +157,13 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             // With the cookie of the gate's session, a client could use the backend directly.
             head.drop_fields("set-cookie");
             self.mask = credentials.current().mask(head.status);
+        } else if self
+            .gate
+            .settings
+            .referer_for(facts.write, self.about.rule)
+            .is_some()
+        {
+            self.mask = Mask::for_status(head.status);
         }
         head.fencing = facts.fencing.filter(|_| !head.is_interim());
         self.answer = if head.is_interim() {

@@ -15,9 +15,10 @@ use self::words::{Method, SiteName, Status};
 use super::answer::Answer;
 use super::credentials::{CredentialKeys, Login, is_credential_field};
 use super::site::Site;
+use crate::base::Secret;
 use crate::config::{
     Choice, Configured, Count, Credentials, Drain, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys,
-    Optional, Positive, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules_with,
+    Optional, Positive, RandomFile, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules_with,
 };
 use crate::decide::rules::{Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
 use crate::{section, words};
@@ -35,6 +36,19 @@ impl Settings {
     /// The credentials with which the gate logs in for its clients.
     pub(super) fn credentials(&self) -> Option<&Credentials<Login>> {
         self.keys.upstream.credentials.as_ref()
+    }
+
+    /// The secret for the store's lock-down, if such a request gets it.
+    #[inline]
+    pub(super) fn referer_for(&self, is_write: bool, rule: Option<&Rule>) -> Option<&Secret> {
+        let referer = self.keys.upstream.referer_file.as_ref();
+        referer.filter(|_| is_write && rule.is_some())
+    }
+
+    /// Whether the gate logs in to S3 as a user with a copy of the job's rights.
+    pub(super) fn has_copied_user(&self) -> bool {
+        self.credentials()
+            .is_some_and(|credentials| credentials.current().is_copied_user())
     }
 
     /// The site that the backend is asked for, if the client doesn't choose it.
@@ -149,6 +163,9 @@ section! {
         /// With this key, fencegate logs in to the backend itself, and drops the credentials that clients
         /// send. fencegate reads the files again when they change.
         credentials: Optional<CredentialKeys> => "{ basic: { username: gate, password_file: /run/secrets/store } }",
+        /// With s3: the file with a random secret. fencegate sends it as the field Referer of each write that a rule admits,
+        /// so that the store's policy can deny all other writes. `fencegate lock-down` prints that policy.
+        referer_file: Optional<RandomFile> => "/run/secrets/referer",
         ..shared: UpstreamKeys,
     }
 }
@@ -243,6 +260,7 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
     }
     s3::check_hosts(reader, &keys, &rules);
     check_site(reader, &keys, &rules);
+    check_lock_down(reader, &keys);
     warn_of_rules(reader, &keys, &rules);
     rule::warn_of_reach(reader, (read, &rules), &keys.safe_methods, keys.unmatched.writes);
     let safe_methods = keys.safe_methods.iter().map(|method| method.value.clone());
@@ -282,6 +300,26 @@ fn check_site(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
         return;
     };
     reader.problem_at_key(&keys.upstream.places, "host", message);
+}
+
+fn check_lock_down(reader: &mut Reader, keys: &HttpKeys) {
+    let upstream = &keys.upstream;
+    if upstream.referer_file.is_some() && keys.s3.is_none() {
+        reader.problem_at_key(
+            &upstream.places,
+            "referer_file",
+            "is only for a listener with the key s3",
+        );
+    }
+    if upstream
+        .credentials
+        .iter()
+        .any(|own| own.current().is_copied_user())
+    {
+        let message = "the gate's user has a copy of the job's rights, so the job keeps what you take from it at the store; \
+             `fencegate lock-down` prints the way to a lock-down without a copy";
+        reader.warn_at_key(&upstream.places, "credentials", message);
+    }
 }
 
 fn check_safe_methods(reader: &mut Reader, keys: &HttpKeys) {

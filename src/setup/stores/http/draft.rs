@@ -2,14 +2,15 @@
 //! login here, so the store checks the job's too.
 
 use std::io;
-use std::net::IpAddr;
 
 use hyper::Response;
 use memchr::memmem::find;
 
+use super::lock_down::WebServer;
 use super::login;
 use crate::setup::draft::{Draft, Position, Yaml, yaml};
-use crate::setup::stores::drafting::{firewall, source_for_store, upstream_tls};
+use crate::setup::stores::drafting::{source_for_store, upstream_tls};
+use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::location::{Location, own_listeners};
 
 /// The folders have the same server.
@@ -28,13 +29,8 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
         }
         None => add_listener(draft, folders).await?,
     };
-    let gate = source_for_store(url).await?;
     for folder in folders {
         let user = folder.url.login().user.unwrap_or_default();
-        let lock_down = match draft.locks_down_network(false) {
-            true => firewall(&url.address(), &[gate]),
-            false => folder.lock_down(gate),
-        };
         let via = draft.via("STORE_URL", folder.url, &listener, &user);
         draft.ways.push(folder.way(&name, &via, None));
         let found = folder.describe(draft).await?;
@@ -43,13 +39,27 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
             .steps
             .stores
             .push(folder.url.for_job(&user, folder.path_or("FOLDER")));
-        draft
-            .steps
-            .lock_down
-            .push(lock_down + draft.warning_of_one_host());
     }
-    draft.steps.lock_down.dedup();
+    let step = match web_server(draft, &folders[0]) {
+        Some(server) => {
+            let paths = folders
+                .iter()
+                .map(|folder| format!("/{}/", folder.path).replace("//", "/"));
+            server.close(
+                url,
+                &Vec::from_iter(paths),
+                &[source_for_store(url).await?.into()],
+            )?
+        }
+        None => Firewall::of(url).close_from_here(url).await?,
+    };
+    draft.lock_down_by_address(step);
     Ok(())
+}
+
+/// `None` if the store is closed by its network.
+fn web_server(draft: &Draft, folder: &Location<'_>) -> Option<WebServer> {
+    WebServer::named(folder.server()).filter(|_| !draft.locks_down_network(false))
 }
 
 /// Returns its name, and its address for the jobs.
@@ -88,7 +98,8 @@ async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result
             }
         ));
     }
-    let address = draft.listener(&name, 8080, keys);
+    let lock_down = draft.lock_down_key(web_server(draft, &folders[0]).is_none());
+    let address = draft.listener(&name, 8080, lock_down.and(keys));
     Ok((name, address))
 }
 
@@ -147,23 +158,5 @@ impl Location<'_> {
                 ""
             },
         ))
-    }
-
-    fn lock_down(&self, gate: IpAddr) -> String {
-        let folder = format!("/{}/", self.path).replace("//", "/");
-        let site = self.url.server_name();
-        match self.server().split('/').next() {
-            // `limit_except` would turn off checks of the location, such as an `if`. These lines can only refuse.
-            Some("nginx") => format!(
-                r#"nginx: add this at the top of each server block that serves this folder of {site}, also for its other ports, and reload:
-    set $fencegate "$request_method $remote_addr $uri/";
-    if ($fencegate ~ "^(?!GET |HEAD |OPTIONS |PROPFIND )\S+ (?!\Q{gate}\E )\S+ \Q{folder}\E") {{ return 403; }}"#
-            ),
-            Some("Apache") => format!(
-                "Apache: add this after all other <Location> sections, in each virtual host that serves this folder of {site}, also for its other ports, and reload:\n    <Location \"{folder}\">\n    AuthMerging And\n    \
-                 Require method GET OPTIONS PROPFIND\n    Require ip {gate}\n    </Location>"
-            ),
-            _ => firewall(&self.url.address(), &[gate]),
-        }
     }
 }

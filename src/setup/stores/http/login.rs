@@ -32,7 +32,7 @@ pub(super) async fn clients(
     }
     let client = |(user, password): (&Option<String>, &String)| {
         let file = draft.secret(&format!("{listener}-job-password"), password)?;
-        draft.note_login(&store, &file);
+        draft.note_login();
         Ok(match user {
             Some(user) => yaml! { name: "job", basic: yaml! { username: &**user, password_file: file } },
             None => yaml! { name: "job", bearer: yaml! { token_file: file } },
@@ -55,7 +55,8 @@ pub(super) fn is_taken_by(listener: &Listener, folders: &[Location<'_>]) -> bool
         }),
         Login::Anonymous | Login::S3(_) => clients.is_empty(),
     };
-    listener.upstream["host"] == folders[0].url.host() && folders.iter().all(is_taken)
+    let url = folders[0].url;
+    listener.has_url_of(url) && listener.upstream["host"] == url.host() && folders.iter().all(is_taken)
 }
 
 /// Why the gate can't check the login for this folder.

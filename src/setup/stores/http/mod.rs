@@ -3,7 +3,9 @@
 mod direct;
 mod draft;
 mod file;
+mod lock_down;
 mod login;
+mod rights;
 mod spellings;
 mod uploads;
 
@@ -17,7 +19,9 @@ use crate::clients::http::{Head, Login};
 use crate::clients::{ClientError, Rejection, connect};
 use crate::endpoint::Endpoint;
 use crate::hold::{OwnPort, Token};
+use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, TrialRead};
+use crate::setup::lock_down::{Request, Step};
 use crate::setup::outcome::Outcome;
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
@@ -35,9 +39,24 @@ impl Store for Http {
 
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         let (buckets, folders) = location::look(draft, urls).await?;
-        draft.steps.note(LONG_REQUESTS);
+        draft.steps.risk(LONG_REQUESTS);
         s3::add(draft, &buckets).await?;
         draft::add(draft, &folders).await
+    }
+
+    async fn lock_down(&self, listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+        match listener.s3.is_object() {
+            true => s3::lock_down::of_listener(listener, url, request).await,
+            false => lock_down::of_listener(listener, url, request).await,
+        }
+    }
+
+    async fn migrate(&self, listener: &Listener, url: &Endpoint, draft: &mut Draft) -> io::Result<()> {
+        s3::lock_down::migrate(listener, url, draft).await
+    }
+
+    async fn compare_rights(&self, place: &Place, server: &Endpoint) -> Result<Outcome, ClientError> {
+        rights::compare(place, server).await
     }
 
     async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
@@ -103,5 +122,4 @@ impl Scratch for File<'_> {
     }
 }
 
-const LONG_REQUESTS: &str = "If one HTTP request can take more than 60 s, set upstream.settle_after above that time. Otherwise the \
-    write can land late if the gate crashes, stops or loses its connection meanwhile.";
+const LONG_REQUESTS: &str = "An HTTP write of over 60 s can land late after a crash or stop. If you have any, raise upstream.settle_after.";

@@ -12,7 +12,7 @@ use crate::setup::stores::sql::{Account, Neighbours};
 
 /// The URLs have the same server.
 pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
-    let accounts = Account::all_of(&Mysql, draft, urls, &["information_schema"]).await?;
+    let accounts = Account::all_of(&Mysql, urls, &[lock_down::ANY_DATABASE]).await?;
     let neighbours = Neighbours::of(draft, &accounts).await?;
     let mut facts = Vec::new();
     for account in &accounts {
@@ -58,7 +58,8 @@ fn add_listener(
         rules.extend(account.named_rules(draft, &fence, Some(&resource)));
         rules.push(account.rule(draft, "job", None).and(fence.clone()));
     }
-    let keys = yaml! { protocol: "mysql", upstream: first.upstream(draft, &name, "")?, rules: rules };
+    let keys = yaml! { protocol: "mysql" }.and(draft.lock_down_key(draft.locks_down_network(false)));
+    let keys = keys.and(yaml! { upstream: first.upstream(draft, &name, "")?, rules: rules });
     let address = draft.listener(&name, 3307, keys);
     Ok((name, address))
 }
@@ -93,8 +94,7 @@ async fn add_lock_down(draft: &mut Draft, accounts: &[Account<'_>], facts: &[Fac
         return first.lock_down_network(draft).await;
     }
     for (account, facts) in accounts.iter().zip(facts) {
-        let steps = lock_down::by_account(account, facts).await?;
-        account.lock_down(draft, &steps);
+        draft.lock_down_by_address(lock_down::close(account, facts).await?);
     }
     let user = format!("{}_lock", first.user);
     let statements = lock_down::account_for_lock(first, &user, &facts[0]).await;
@@ -108,10 +108,7 @@ async fn add_guards(
     facts: &Facts,
     listener: &str,
 ) -> io::Result<()> {
-    let program = match &facts.product {
-        Some(product) if product.starts_with("MariaDB") => "mariadb",
-        _ => "mysql",
-    };
+    let program = if facts.is_mariadb() { "mariadb" } else { "mysql" };
     let tls = if draft.tls.is_some() && program == "mariadb" {
         " --ssl"
     } else {
@@ -129,7 +126,7 @@ async fn add_guards(
         .await?
         == ["1"]
     {
-        draft.steps.lock_down.push(BINARY_LOG.into());
+        draft.steps.lock_down(BINARY_LOG.into());
     }
     Ok(())
 }

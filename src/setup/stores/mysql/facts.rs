@@ -18,14 +18,11 @@ pub(super) struct Facts {
 }
 
 impl Facts {
-    /// It sends no wrong password, because that could lock the account. A server that checks none names no account.
+    /// For `init`. It is an error if the gate would lend an account that the job's hosts lack.
     pub async fn of(draft: &Draft, account: &Account<'_>, neighbours: &Neighbours) -> io::Result<Facts> {
-        let answer = account.ask(QUESTION).await?.concat();
-        let [product, gate, current, server] = answer.splitn(4, '\n').collect::<Vec<_>>()[..] else {
+        let Some(facts) = Facts::ask(account).await? else {
             if draft.lends_address() {
-                return Err(io::Error::other(
-                    "init must log in to see which account the server gives this host; put the job's password into MYSQL_PWD",
-                ));
+                return Err(io::Error::other(NO_LOGIN));
             }
             return Ok(Facts {
                 product: None,
@@ -34,33 +31,52 @@ impl Facts {
                 hosts: "%".into(),
             });
         };
-        let (user, hosts) = current.rsplit_once('@').unwrap_or_default();
-        if user != account.user || hosts.is_empty() {
-            return Err(takes_any_password(
-                "drop the anonymous accounts, and start the server without skip-grant-tables",
-            ));
-        }
         // After its lock-down, that is as it should be.
         let is_known = neighbours.own.is_some();
+        let (user, hosts) = (&account.user, &facts.hosts);
         if draft.lends_address() && !is_known && !hosts.contains(['%', '_', '/']) {
             return Err(io::Error::other(format!(
                 "the account '{user}'@'{hosts}' is only for this host, and the gate would lend it to the hosts of --jobs; drop or \
                  rename it, so that this host has the job's own account, such as '{user}'@'%'"
             )));
         }
+        Ok(facts)
+    }
+
+    /// `None` without a login. It sends no wrong password, because that could lock the account. A server that checks none
+    /// names no account.
+    pub async fn ask(account: &Account<'_>) -> io::Result<Option<Facts>> {
+        let answer = account.ask(QUESTION).await?.concat();
+        let [product, gate, current, server] = answer.splitn(4, '\n').collect::<Vec<_>>()[..] else {
+            return Ok(None);
+        };
+        let (user, hosts) = current.rsplit_once('@').unwrap_or_default();
+        if user != account.user || hosts.is_empty() {
+            return Err(takes_any_password(
+                "drop the anonymous accounts, and start the server without skip-grant-tables",
+            ));
+        }
         let is_alone = account
             .ask(SIGNS_OF_PEERS)
             .await
             .is_ok_and(|signs| signs.is_empty());
-        Ok(Facts {
+        Ok(Some(Facts {
             product: Some(product.into()),
             server: is_alone.then(|| server.into()),
             gate: gate.into(),
             hosts: hosts.into(),
-        })
+        }))
+    }
+
+    pub fn is_mariadb(&self) -> bool {
+        self.product
+            .as_ref()
+            .is_some_and(|product| product.starts_with("MariaDB"))
     }
 }
 
+pub(super) const NO_LOGIN: &str =
+    "only a login shows which account the server gives this host; put the job's password into MYSQL_PWD";
 const QUESTION: &str = "SELECT CONCAT_WS('\n', \
     CONCAT(IF(@@version LIKE '%MariaDB%', 'MariaDB ', 'MySQL '), SUBSTRING_INDEX(@@version, '-', 1)), \
     SUBSTRING_INDEX(USER(), '@', -1), CURRENT_USER(), @@hostname, @@port, @@datadir)";

@@ -3,37 +3,130 @@
 
 use std::io;
 
-use super::facts::Facts;
-use crate::setup::stores::sql::Account;
+use ipnet::IpNet;
+
+use super::Mysql;
+use super::facts::{Facts, NO_LOGIN};
+use crate::base::lock_down::LockDown;
+use crate::endpoint::Endpoint;
+use crate::setup::draft::existing::Listener;
+use crate::setup::lock_down::{Direction, Request, Step, shown};
+use crate::setup::stores::firewall::Firewall;
+use crate::setup::stores::sql::{Account, urls_of};
+
+pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+    if listener.lock_down == Some(LockDown::Network) {
+        return Firewall::of(url).step(url, request).await;
+    }
+    // The step concerns whole accounts, and the job may have lost its right to a database.
+    let urls = urls_of(listener, url, &[], Some(ANY_DATABASE))?;
+    let urls = Vec::from_iter(urls.iter().map(|url| url.with_place(ANY_DATABASE)));
+    let gates = request.gates_at(url, None).await?;
+    let mut steps = Vec::new();
+    for account in Account::all_of(&Mysql, &Vec::from_iter(&urls), &[]).await? {
+        let mut facts = Facts::ask(&account).await?.ok_or(io::Error::other(NO_LOGIN))?;
+        if !request.gates.is_empty() {
+            facts.gate = host_of(&gates)?;
+        }
+        steps.push(match request.direction {
+            Direction::Close => close(&account, &facts).await?,
+            Direction::Open => open(&account.user, &facts),
+        });
+    }
+    Ok(steps.join("\n").into())
+}
+
+/// An account has one host, or one network of IPv4.
+fn host_of(gates: &[IpNet]) -> io::Result<String> {
+    match gates {
+        [one] if one.prefix_len() == one.max_prefix_len() => Ok(shown(one)),
+        [IpNet::V4(network)] => Ok(format!("{}/{}", network.network(), network.netmask())),
+        _ => Err(io::Error::other(
+            "an account has one host; give --gate one address, or one IPv4 network that has all gates and no job",
+        )),
+    }
+}
+
+pub(super) async fn close(account: &Account<'_>, facts: &Facts) -> io::Result<String> {
+    let grants = account.ask("SHOW GRANTS").await?;
+    let grants = Vec::from_iter(grants.iter().filter_map(|grant| without_account(grant)));
+    Ok(match facts.hosts == facts.gate {
+        true => copy_grants_again(&account.user, facts, &grants),
+        false => move_account(&account.user, facts, &grants),
+    })
+}
 
 /// Views, triggers and routines run as the old name. So a locked account with the job's grants takes that name, in the
 /// statement that moves the job's.
-pub(super) async fn by_account(
-    account: &Account<'_>,
-    Facts { gate, hosts, .. }: &Facts,
-) -> io::Result<String> {
-    let user = &account.user;
+fn move_account(user: &str, Facts { gate, hosts, .. }: &Facts, grants: &[&str]) -> String {
     let stand_in = format!("'fencegate_locked'@'{hosts}'");
-    let grants = account.ask("SHOW GRANTS").await?;
-    let copies = grants
-        .iter()
-        .filter_map(|grant| for_other_account(grant, &stand_in));
-    let copies = String::from_iter(copies.map(|grant| format!("\n    {grant}; {COUNT_ERRORS}")));
+    let copies = String::from_iter(
+        grants
+            .iter()
+            .map(|grant| format!("\n    {grant}{stand_in}; {COUNT_ERRORS}")),
+    );
     let is_moved = format!("EXISTS (SELECT 1 FROM mysql.user WHERE user = '{user}' AND host = '{gate}')");
     let rename =
         format!("RENAME USER '{user}'@'{hosts}' TO '{user}'@'{gate}', {stand_in} TO '{user}'@'{hosts}'");
-    Ok(format!(
-        "MySQL: this moves the job's account to the gate's address. Warning: the job is then no longer the DEFINER of its views, \
-         triggers, routines and events. They go on working, but it can't dump its routines, use ALTER VIEW, or restore a dump that names \
-         the old DEFINER, until it has created them again through the gate. If it has such objects, Oracle's server takes this \
-         step only from an administrator with ALLOW_NONEXISTENT_DEFINER, or SET_USER_ID before 8.2. --lock-down network has none of \
-         these limits; see docs/hosted-stores.md. As the administrator:\n    \
+    format!(
+        "MySQL: this moves the job's account to '{user}'@'{gate}'. Change its password and grants there from now on.\n\
+         Warning: the job can't dump its routines or alter its views until it has created them again through the gate.\n\
+         Run it as an administrator. Oracle's server may need an administrator with ALLOW_NONEXISTENT_DEFINER:\n    \
          SET @failed = 0, @step = NULL; DROP USER IF EXISTS {stand_in}; CREATE USER {stand_in} ACCOUNT LOCK; {COUNT_ERRORS}{copies}\n    \
          SET @step = IF(@failed OR {is_moved}, {}, {}); {RUN}\n\
-         Then KILL the sessions of {user} that SHOW PROCESSLIST has from other hosts. If mysql.user has further accounts of {user}, lock them.",
+         Then KILL the sessions of {user} from other hosts, and lock its further accounts.",
         text(&format!("DROP USER {stand_in}")),
         text(&rename),
-    ))
+    )
+}
+
+/// Through a view or a routine of the old name, the job would keep a right that it has lost.
+fn copy_grants_again(user: &str, facts: &Facts, grants: &[&str]) -> String {
+    let statements = ["REVOKE ALL PRIVILEGES, GRANT OPTION FROM "].iter().chain(grants);
+    let statements = statements.map(|start| {
+        format!(
+            "\n    SET @step = IFNULL(CONCAT({}, @locked), 'DO 0'); {RUN}",
+            text(start)
+        )
+    });
+    format!(
+        "MySQL: '{user}'@'{}' is the job's account. Its earlier views, triggers and routines run as a locked one.\n\
+         This gives that account the job's present grants. Run it as an administrator:\n    \
+         SET @locked = NULL; SET @locked = (SELECT GROUP_CONCAT(QUOTE(user), '@', QUOTE(host)) {});{}",
+        facts.gate,
+        stand_ins(user, facts),
+        String::from_iter(statements)
+    )
+}
+
+/// Each move has left a locked account. The first one has the job's hosts, which are usually a pattern.
+fn open(user: &str, facts: &Facts) -> String {
+    let spare = "'fencegate_locked'@'%'";
+    let rename = [
+        format!("RENAME USER '{user}'@"),
+        format!(" TO {spare}, '{user}'@'{}' TO '{user}'@", facts.hosts),
+    ];
+    let [start, middle] = rename.map(|part| text(&part));
+    format!(
+        "MySQL: this gives the job's account its earlier hosts. Views, triggers and routines that the job has created through\n\
+         the gate must then be created again. Run it as an administrator:\n    \
+         SET @hosts = NULL; SET @hosts = (SELECT QUOTE(host) {} ORDER BY host REGEXP '[%_/]' DESC LIMIT 1);\n    \
+         SET @step = IFNULL(CONCAT({start}, @hosts, {middle}, @hosts), 'DO 0'); {RUN} DROP USER IF EXISTS {spare};",
+        stand_ins(user, facts)
+    )
+}
+
+/// The end of a query for the user's accounts that are locked, and have no password.
+fn stand_ins(user: &str, facts: &Facts) -> String {
+    match facts.is_mariadb() {
+        true => format!(
+            "FROM mysql.user JOIN mysql.global_priv USING (user, host) WHERE user = '{user}' AND authentication_string = '' \
+             AND JSON_CONTAINS(priv, 'true', '$.account_locked')"
+        ),
+        false => format!(
+            "FROM mysql.user WHERE user = '{user}' AND authentication_string = '' AND account_locked = 'Y'"
+        ),
+    }
 }
 
 /// The lock's account gets the job's password from the server, so that none stands in the step.
@@ -65,14 +158,14 @@ pub(super) async fn account_for_lock(
     )
 }
 
-/// A line of `SHOW GRANTS` for another account. MariaDB also lists the grants of roles, and the hash of the password.
-fn for_other_account(line: &str, other: &str) -> Option<String> {
+/// A line of `SHOW GRANTS`, up to its account. MariaDB also lists the grants of roles, and the hash of the password.
+fn without_account(line: &str) -> Option<&str> {
     let line = line.split(" IDENTIFIED ").next()?;
     let (word, at) = [" TO ", " FROM ", " FOR "]
         .into_iter()
         .find_map(|word| Some((word, line.rfind(word)?)))?;
     let is_own = line[at..].contains('@') && !line.starts_with("GRANT USAGE");
-    is_own.then(|| format!("{}{word}{other}", &line[..at]))
+    is_own.then(|| &line[..at + word.len()])
 }
 
 /// A text that is the same in each `sql_mode`, also with a backslash.
@@ -84,6 +177,8 @@ fn text(statement: &str) -> String {
     }
 }
 
+/// Each account may log in to it.
+pub(super) const ANY_DATABASE: &str = "information_schema";
 const COUNT_ERRORS: &str = "SET @failed = @failed + @@error_count;";
 /// If the statement can't be prepared, an earlier one of this name is gone too.
 const RUN: &str = "PREPARE step FROM @step; EXECUTE step;";

@@ -17,7 +17,9 @@ use crate::clients::mysql::{LOGIN_DENIED, at_local_port, log_in};
 use crate::endpoint::{Endpoint, Login};
 use crate::hold::OwnPort;
 use crate::report::{Proof, Report};
+use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, TrialRead};
+use crate::setup::lock_down::{Request, Step};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
 use crate::wire::report::{PROOF, QUESTION_ATTRIBUTE};
@@ -39,6 +41,10 @@ impl Store for Mysql {
 
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         draft::add(draft, urls).await
+    }
+
+    async fn lock_down(&self, listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+        lock_down::of_listener(listener, url, request).await
     }
 
     async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {

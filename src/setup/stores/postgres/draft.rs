@@ -4,31 +4,14 @@
 use std::collections::BTreeSet;
 use std::io;
 
-use serde::Deserialize;
-
-use super::logins::{MAINTENANCE, checked_demand, maintenance, requires_password};
+use super::facts::Facts;
+use super::logins::{MAINTENANCE, REPLICATION, checked_demand, maintenance, requires_password};
 use super::{Postgres, lock_down};
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::{Listener, Owner, Rule};
 use crate::setup::draft::{Draft, Position, Yaml, shell, yaml};
 use crate::setup::stores::drafting::source_for_store;
 use crate::setup::stores::sql::{Account, Neighbours};
-
-/// The answer to [`QUESTION`].
-#[derive(Deserialize)]
-struct Facts {
-    product: String,
-    /// It tells servers apart. A standby has none, because it has the data of another.
-    started_at: Option<String>,
-    /// This host's address, as the server sees it.
-    seen_as: Option<String>,
-    may_create: bool,
-    may_replicate: bool,
-    /// A provider keeps the superuser and the files for itself, and gives its customers a role with such a name.
-    is_hosted: bool,
-    /// All that take connections.
-    all: Vec<String>,
-}
 
 /// The databases that an account reaches through the gate.
 enum Reach {
@@ -39,7 +22,7 @@ enum Reach {
 
 /// The URLs have the same server.
 pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
-    let accounts = Account::all_of(&Postgres, draft, urls, &MAINTENANCE).await?;
+    let accounts = Account::all_of(&Postgres, urls, &MAINTENANCE).await?;
     let first = &accounts[0];
     let facts = Facts::of(first).await?;
     let neighbours = Neighbours::of(draft, &accounts).await?;
@@ -94,7 +77,10 @@ async fn add_listener(
     let upstream = first
         .upstream(draft, &name, own)?
         .with("require_password", require_password);
-    let keys = yaml! { protocol: "postgres", upstream: upstream, rules: rules };
+    let lock_down = draft.lock_down_key(is_by_network(draft, facts));
+    let keys = yaml! { protocol: "postgres" }
+        .and(lock_down)
+        .and(yaml! { upstream: upstream, rules: rules });
     let address = draft.listener(&name, 5433, keys);
     Ok((name, address))
 }
@@ -121,39 +107,35 @@ fn extend(draft: &mut Draft, listener: &Listener, accounts: &[Account<'_>], reso
 
 async fn add_lock_down(draft: &mut Draft, accounts: &[Account<'_>], facts: Option<Facts>) -> io::Result<()> {
     let first = &accounts[0];
-    if draft.locks_down_network(facts.as_ref().is_some_and(|facts| facts.is_hosted)) {
-        for account in accounts {
-            for database in &account.databases {
-                checked_demand(draft, account, database).await?;
-            }
+    for account in accounts {
+        for database in &account.databases {
+            checked_demand(draft, account, database).await?;
         }
+    }
+    if is_by_network(draft, facts.as_ref()) {
         return first.lock_down_network(draft).await;
     }
     let gate = match facts.and_then(|facts| facts.seen_as) {
         Some(address) => address,
-        None => source_for_store(&first.server).await?.to_string(),
+        None => source_for_store(&first.server).await?,
     };
     for account in accounts {
-        let steps = lock_down::by_account(draft, account, &gate).await?;
-        account.lock_down(draft, &steps);
+        let step = lock_down::close(account, &[gate.into()], requires_password(draft, account)).await?;
+        draft.lock_down_by_address(step);
     }
-    let again = draft.run_again("--lock-down network");
-    draft.steps.note(format!(
-        "PostgreSQL: the lock-down edits pg_hba.conf. If you can't, as at a hosted server, {again}. The lock then needs another server."
-    ));
+    draft
+        .steps
+        .risk("PostgreSQL: an owner can still drop its database from another one.");
     first.offer_lock(draft, &first.user, "psql", &lock_down::database_for_lock(first));
     Ok(())
 }
 
-fn fence(draft: &Draft, resource: &str) -> Yaml {
-    draft.database_fence(resource, "startup_option", "fencegate.")
+fn is_by_network(draft: &Draft, facts: Option<&Facts>) -> bool {
+    draft.locks_down_network(facts.is_some_and(|facts| facts.is_hosted))
 }
 
-impl Facts {
-    async fn of(account: &Account<'_>) -> io::Result<Option<Facts>> {
-        let answer = account.ask(QUESTION).await?.pop();
-        Ok(answer.map(|json| serde_json::from_str(&json)).transpose()?)
-    }
+fn fence(draft: &Draft, resource: &str) -> Yaml {
+    draft.database_fence(resource, "startup_option", "fencegate.")
 }
 
 impl Reach {
@@ -188,7 +170,7 @@ impl Reach {
         };
         if !databases.is_empty() {
             draft.steps.note(format!(
-                "{}: the gate {verb} these databases: {}. Give init a URL for each one that the job uses.",
+                "{}: the gate {verb} these databases: {}.",
                 account.server.address(),
                 databases.join(", ")
             ));
@@ -208,13 +190,3 @@ impl Reach {
         }
     }
 }
-
-const QUESTION: &str = "SELECT json_build_object(\
-    'product', 'PostgreSQL ' || split_part(current_setting('server_version'), ' ', 1), \
-    'started_at', CASE WHEN NOT pg_is_in_recovery() THEN extract(epoch FROM pg_postmaster_start_time())::text END, \
-    'seen_as', host(inet_client_addr()), \
-    'may_create', rolcreatedb OR rolsuper, 'may_replicate', rolreplication OR rolsuper, \
-    'is_hosted', EXISTS (SELECT FROM pg_roles WHERE rolname ~ '.(superuser|pg_admin)$' AND NOT rolsuper), \
-    'all', ARRAY(SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1)) FROM pg_roles WHERE rolname = session_user";
-/// In the gate's rules, this stands for the connections of `pg_basebackup`.
-const REPLICATION: &str = "replication";

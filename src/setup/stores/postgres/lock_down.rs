@@ -2,73 +2,125 @@
 
 use std::io;
 
-use super::demand::Demand;
-use super::logins::{checked_demand, maintenance, requires_password};
-use crate::setup::draft::Draft;
-use crate::setup::stores::drafting::grouped;
-use crate::setup::stores::sql::Account;
+use ipnet::IpNet;
 
-/// The gate's lines demand what the server demands from this host now.
-pub(super) async fn by_account(draft: &Draft, account: &Account<'_>, gate: &str) -> io::Result<String> {
+use super::Postgres;
+use super::demand::Demand;
+use super::facts::Facts;
+use super::logins::{MAINTENANCE, REPLICATION, maintenance};
+use crate::base::lock_down::LockDown;
+use crate::endpoint::Endpoint;
+use crate::setup::draft::existing::Listener;
+use crate::setup::lock_down::{Direction, Request, Step};
+use crate::setup::stores::drafting::grouped;
+use crate::setup::stores::firewall::Firewall;
+use crate::setup::stores::sql::{Account, urls_of};
+
+pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+    if listener.lock_down == Some(LockDown::Network) {
+        return Firewall::of(url).step(url, request).await;
+    }
+    let fallback = (request.direction == Direction::Open).then_some(MAINTENANCE[0]);
+    let urls = urls_of(
+        listener,
+        url,
+        &[MAINTENANCE[0], MAINTENANCE[1], REPLICATION],
+        fallback,
+    )?;
+    let accounts = Account::all_of(&Postgres, &Vec::from_iter(&urls), &MAINTENANCE).await?;
+    let facts = Facts::of(&accounts[0]).await?;
+    if listener.lock_down.is_none() && facts.as_ref().is_some_and(|facts| facts.is_hosted) {
+        return Firewall::of(url).step(url, request).await;
+    }
+    let seen = facts.and_then(|facts| facts.seen_as).map(IpNet::from);
+    let gates = request.gates_at(url, seen).await?;
+    let requires_password = listener.upstream["require_password"] == true;
+    let mut steps = Vec::new();
+    for account in &accounts {
+        steps.push(match request.direction {
+            Direction::Close => close(account, &gates, requires_password).await? + REMOVE_EARLIER,
+            Direction::Open => open(account),
+        });
+    }
+    Ok(steps.join("\n").into())
+}
+
+/// The gates' lines demand what the server demands from this host now.
+pub(super) async fn close(
+    account: &Account<'_>,
+    gates: &[IpNet],
+    requires_password: bool,
+) -> io::Result<String> {
     let user = &account.user;
-    let kind = if account.server.checks_certificate() {
-        "hostssl"
-    } else {
-        "host"
-    };
-    let bits = if gate.contains(':') { 128 } else { 32 };
-    let mut methods = Vec::new();
-    for database in &account.databases {
-        methods.push((
-            &**database,
-            checked_demand(draft, account, database).await?.method(),
-        ));
-    }
-    // From these, the job could drop its database. The gate gets no line where it has none now.
-    let mut closed = account.databases.clone();
-    for database in maintenance(account) {
-        match Demand::at_each(account, database).await? {
-            Demand::Refusal => {}
-            Demand::Nothing { .. } if requires_password(draft, account) => {}
-            demand => methods.push((database, demand.method())),
-        }
-        closed.push(database.into());
-    }
+    let methods = methods(account, requires_password).await?;
     let advice = match methods.iter().any(|(_, method)| method.is_none()) {
         true => {
             ". In place of METHOD, write the method and the options with which the server is to check the job's password"
         }
         false => "",
     };
+    let kind = if account.server.checks_certificate() {
+        "hostssl"
+    } else {
+        "host"
+    };
     let mut lines = String::new();
     for alike in grouped(methods, |(_, method)| *method) {
-        let names = alike
-            .iter()
-            .map(|(name, _)| *name)
-            .collect::<Vec<_>>()
-            .join("\",\"");
-        lines += &format!(
-            "    {kind} \"{names}\" \"{user}\" {gate}/{bits} {}\n",
-            alike[0].1.unwrap_or("METHOD")
+        let names = Vec::from_iter(alike.iter().map(|(name, _)| *name)).join("\",\"");
+        let method = alike[0].1.unwrap_or("METHOD");
+        lines.extend(
+            gates
+                .iter()
+                .map(|gate| format!("    {kind} \"{names}\" \"{user}\" {gate} {method}\n")),
         );
     }
+    // From those for maintenance, the job could drop its database.
+    let mut closed = account.databases.clone();
+    closed.extend(maintenance(account).map(str::to_owned));
     lines += &format!("    host \"{}\" \"{user}\" all reject\n", closed.join("\",\""));
+    let closed = format!("ARRAY['{}']", closed.join("','"));
     let is_right = format!(
-        "(SELECT bool_and(error IS NULL) AND bool_or(auth_method = 'reject' AND '{user}' = ANY (user_name) AND '{}' = ANY (database)) \
-         FROM pg_hba_file_rules)",
-        closed[0]
+        "(SELECT bool_and(error IS NULL) AND bool_or(auth_method='reject' AND '{user}'=ANY(user_name) AND database@>{closed}) \
+         FROM pg_hba_file_rules)"
     );
     Ok(format!(
         "PostgreSQL: put these lines at the top of pg_hba.conf, on each server{advice}:\n{lines}\
          Then, in psql as a superuser:\n    {STOP}\n    \
-         {} SELECT pg_reload_conf(); SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname IN ('{}') AND usename = '{user}' AND client_addr <> '{gate}';\n\
-         Other databases stay open to the job, also that of the lock. From these, an owner can still drop its database.",
+         {} SELECT pg_reload_conf(); SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
+         WHERE datname=ANY({closed}) AND usename='{user}' AND NOT client_addr<<=ANY('{{{}}}');",
         demand(
             &is_right,
-            "pg_hba.conf lacks the lines, or has an error; see the view pg_hba_file_rules"
+            "pg_hba.conf lacks the lines, or has an error; see pg_hba_file_rules"
         ),
-        closed.join("', '")
+        Vec::from_iter(gates.iter().map(IpNet::to_string)).join(",")
     ))
+}
+
+/// The databases that the gate gets a line for. It gets none for maintenance where it has none now.
+async fn methods<'a>(
+    account: &'a Account<'_>,
+    requires_password: bool,
+) -> io::Result<Vec<(&'a str, Option<&'static str>)>> {
+    let mut methods = Vec::new();
+    for database in &account.databases {
+        methods.push((&**database, Demand::at_each(account, database).await?.method()));
+    }
+    for database in maintenance(account) {
+        match Demand::at_each(account, database).await? {
+            Demand::Refusal => {}
+            Demand::Nothing { .. } if requires_password => {}
+            demand => methods.push((database, demand.method())),
+        }
+    }
+    Ok(methods)
+}
+
+fn open(account: &Account<'_>) -> String {
+    format!(
+        "PostgreSQL: remove the lock-down's lines for \"{}\" from pg_hba.conf, on each server. Then, in psql as a superuser:\n    \
+         SELECT pg_reload_conf();",
+        account.user
+    )
 }
 
 /// The administrator owns the database, because only a superuser can always give one away. Each account that may connect
@@ -95,3 +147,5 @@ fn demand(condition: &str, cure: &str) -> String {
 
 /// At a terminal, psql then drops only the rest of the line. So a statement stands on the line of the one that it relies on.
 const STOP: &str = r"\set ON_ERROR_STOP on";
+const REMOVE_EARLIER: &str =
+    "\nLast, remove the lines of an earlier lock-down for this user, and run the same SQL again.";

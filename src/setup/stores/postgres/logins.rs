@@ -41,3 +41,5 @@ pub(super) fn maintenance(account: &Account<'_>) -> impl Iterator<Item = &'stati
 
 /// Tools log in to these when they create or drop a database.
 pub(super) const MAINTENANCE: [&str; 2] = ["postgres", "template1"];
+/// In the gate's rules, this stands for the connections of `pg_basebackup`.
+pub(super) const REPLICATION: &str = "replication";

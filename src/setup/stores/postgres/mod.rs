@@ -4,6 +4,7 @@ mod client;
 mod demand;
 mod direct;
 mod draft;
+mod facts;
 mod lock_down;
 mod logins;
 
@@ -18,7 +19,9 @@ use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, Login};
 use crate::hold::OwnPort;
 use crate::report::Proof;
+use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, TrialRead};
+use crate::setup::lock_down::{Request, Step};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
 
@@ -39,6 +42,10 @@ impl Store for Postgres {
 
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         draft::add(draft, urls).await
+    }
+
+    async fn lock_down(&self, listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+        lock_down::of_listener(listener, url, request).await
     }
 
     async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {

@@ -1,21 +1,20 @@
 //! Redis alone, with Sentinel or as a cluster. One resource covers all its databases.
 //!
-//! An ACL can't name an address. So the gate checks the job's password and logs in as the job's user, and the lock-down
-//! gives that user a password that only the gate knows. A hosted server allows no such change, and is closed by its network.
+//! The gate checks the job's password, and logs in as the job's user with a second file, which the lock-down changes. A hosted
+//! server allows no such change, and is closed by its network.
 
 use std::io;
 
 use super::layout::{Layout, RIGHTS, open};
-use super::lock_down::{self, Passwords};
+use super::lock_down;
 use super::scheme;
 use crate::clients::connect;
 use crate::clients::redis::PASSWORD;
 use crate::endpoint::Endpoint;
 use crate::locks::random_id;
 use crate::setup::draft::{Draft, Target, TrialRead, Yaml, shell, yaml};
-use crate::setup::stores::drafting::{
-    check_store, grouped, source_for_store, takes_any_password, upstream_tls,
-};
+use crate::setup::lock_down::Direction;
+use crate::setup::stores::drafting::{check_store, grouped, takes_any_password, upstream_tls};
 
 /// The URLs have the same server. A listener logs in as one user, so each user gets its own.
 pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
@@ -35,6 +34,7 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         Some(password) => Logins::with_password(draft, &name, url, &password)?,
         None => Logins::without_password(draft, &name, url)?,
     };
+    let is_by_network = logins.file_of_job.is_none() || draft.locks_down_network(layout.is_hosted);
     let mut upstream = logins.upstream;
     if let Some(password) = layout.password_of_sentinels() {
         let file = draft.secret(&format!("{name}-sentinel-password"), password)?;
@@ -54,12 +54,11 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
             Some(name) => Some(tls.unwrap_or(yaml! {}).with("server_name", name)),
             None => tls,
         };
-        let keys = yaml! {
-            protocol: "redis",
+        let keys = yaml! { protocol: "redis" }.and(draft.lock_down_key(is_by_network)).and(yaml! {
             clients: logins.clients.clone(),
             upstream: yaml! { url: server.url }.and(upstream.clone()).with("tls", tls),
             rules: vec![yaml! { name: "job", match: yaml! {}, resource: &*resource, token: yaml! { connection: "true" } }],
-        };
+        });
         let listener = draft.listener(&own, 6380, keys);
         for url in urls.iter().filter(|_| at == 0) {
             draft.via("REDIS_URL", url, &listener, &user);
@@ -78,7 +77,10 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
             host: None,
         });
     }
-    add_lock_down(draft, url, &layout, logins.passwords).await?;
+    match logins.file_of_job.filter(|_| !is_by_network) {
+        Some(file) => close_by_password(draft, url, &layout, &name, &file)?,
+        None => close_by_network(draft, url, &layout).await?,
+    }
     draft
         .steps
         .found
@@ -116,57 +118,43 @@ async fn known_resource(draft: &Draft, url: &Endpoint, layout: &Layout) -> io::R
     Ok(resource)
 }
 
-async fn add_lock_down(
+fn close_by_password(
     draft: &mut Draft,
     url: &Endpoint,
     layout: &Layout,
-    passwords: Option<Passwords>,
+    listener: &str,
+    file_of_job: &str,
 ) -> io::Result<()> {
-    let is_by_network = draft.locks_down_network(layout.is_hosted);
-    let why = match passwords {
-        Some(files) if !is_by_network => {
-            let hint = format!(
-                "Redis: step 4 needs ACL SETUSER and CONFIG. If a hosted server refuses them, {}.",
-                draft.run_again("--lock-down network")
-            );
-            // `verify` would look for a node's address in its certificate.
-            let has_names = layout
-                .upstreams(url)?
-                .iter()
-                .all(|one| one.certified_name.is_none());
-            let servers = if has_names {
-                layout.servers.clone()
-            } else {
-                vec![url.address()]
-            };
-            let steps = &mut draft.steps;
-            steps.note(hint);
-            steps.note(FLUSH);
-            steps.stores.push(store_url(url, &servers));
-            steps
-                .lock_down
-                .push(lock_down::by_password(layout, url, &user_of(url), &files));
-            return Ok(());
-        }
-        Some(_) if layout.is_hosted => {
-            "\nThis server has no ACL or no CONFIG, so init can't give the gate a password of its own."
-        }
-        Some(_) => "",
-        None => {
-            "\nIf the job has a password, init can give a lock-down that spares other users, and also works on one host."
-        }
+    // `verify` would look for a node's address in its certificate.
+    let has_names = layout
+        .upstreams(url)?
+        .iter()
+        .all(|one| one.certified_name.is_none());
+    let servers = if has_names {
+        layout.servers.clone()
+    } else {
+        vec![url.address()]
     };
+    let step = lock_down::by_password(&user_of(url), Direction::Close, &draft.run_line(listener));
+    draft.steps.stores.push(store_url(url, &servers));
+    draft.steps.lock_down(step);
+    draft.steps.risk(format!(
+        "Redis: a new password at the store opens it again. Change the job's password only in {file_of_job}."
+    ));
+    Ok(())
+}
+
+async fn close_by_network(draft: &mut Draft, url: &Endpoint, layout: &Layout) -> io::Result<()> {
     // Behind a firewall, `verify` can tell only the gate's own upstream from a mistyped address.
     let others = match layout.servers.len() {
         1 => String::new(),
         _ => format!(
-            "\nStep 5 tries one server. On a host of the job, this must say open for each primary before the lock-down, and closed for all after it:\n    fencegate bypass --store {}",
+            "\nStep 5 tries one server. On a host of the job, this must say open before the lock-down, and closed after it:\n    \
+             fencegate bypass --store {}",
             shell(&store_url(url, &layout.servers))
         ),
     };
-    let firewall = lock_down::by_network(layout, source_for_store(url).await?).await?;
-    let lock_down = format!("{firewall}{others}{}{why}", draft.warning_of_one_host());
-    draft.steps.lock_down.push(lock_down);
+    draft.lock_down_by_address(lock_down::firewall(layout).close_from_here(url).await? + &others);
     draft.steps.stores.push(store_url(url, &layout.servers[..1]));
     draft.steps.closes_server = true;
     Ok(())
@@ -176,7 +164,8 @@ async fn add_lock_down(
 struct Logins {
     clients: Vec<Yaml>,
     upstream: Yaml,
-    passwords: Option<Passwords>,
+    /// It has the job's password.
+    file_of_job: Option<String>,
 }
 
 impl Logins {
@@ -184,19 +173,17 @@ impl Logins {
         let user = &*user_of(url);
         let of_job = draft.secret(&format!("{name}-job-password"), password)?;
         let of_gate = draft.secret(&format!("{name}-password"), password)?;
-        draft.note_login(&url.address(), &of_job);
+        draft.note_login();
         draft.steps.note(
-            "Redis: the gate refuses the commands that could show its password: DEBUG, MONITOR, REPLICAOF, and most of ACL, CONFIG, \
-             MODULE and SLOWLOG.",
+            "Redis: the gate refuses DEBUG, MONITOR, REPLICAOF, and most of ACL, CONFIG, MODULE and SLOWLOG.",
         );
-        draft.steps.note(
-            "Redis: most libraries take the password only from their URL, so add it to that of --via. For step 5, the job's user needs \
-             +client|kill +client|unblock. If it may use only some keys, give verify their beginning with --prefix.",
-        );
+        draft
+            .steps
+            .note("Redis: if the job takes its password from the URL, add it to that of --via.");
         Ok(Logins {
             clients: vec![yaml! { name: "job", username: user, password_file: &*of_job }],
             upstream: yaml! { credentials: yaml! { username: user, password_file: &*of_gate } },
-            passwords: Some(Passwords { of_job, of_gate }),
+            file_of_job: Some(of_job),
         })
     }
 
@@ -213,7 +200,7 @@ impl Logins {
         Ok(Logins {
             clients: Vec::new(),
             upstream,
-            passwords: None,
+            file_of_job: None,
         })
     }
 }
@@ -245,6 +232,3 @@ fn store_url(url: &Endpoint, servers: &[String]) -> String {
 fn user_of(url: &Endpoint) -> String {
     url.login().user.unwrap_or("default".into())
 }
-
-const FLUSH: &str = "Redis: a flush must not delete the lock, so keep that on another server. Another database and user of this one will do, \
-    unless the job sends FLUSHALL or SWAPDB.";

@@ -1,79 +1,152 @@
 //! The lock-downs of a Redis, for all its servers and Sentinels.
+//!
+//! An ACL can't name an address. So the job's user gets a password that only the gate knows, and `password.sh` makes that
+//! change. The user keeps its rights, and the job's own password then counts only at the gate.
 
 use std::io;
-use std::net::IpAddr;
+
+use serde_json::Value;
 
 use super::layout::Layout;
 use super::scheme;
+use crate::base::lock_down::LockDown;
+use crate::clients::redis::PASSWORD;
+use crate::clients::variable;
 use crate::endpoint::Endpoint;
-use crate::setup::draft::shell;
-use crate::setup::stores::drafting::{firewall, with_peers};
+use crate::setup::draft::existing::Listener;
+use crate::setup::lock_down::{Direction, Request, Step, script};
+use crate::setup::stores::drafting::secret_in;
+use crate::setup::stores::firewall::Firewall;
 
-/// The files with the two passwords of the job's user. They are the same until the lock-down.
-pub(super) struct Passwords {
-    pub of_job: String,
-    pub of_gate: String,
+/// A user whose login the gate both checks and makes.
+struct Account<'l> {
+    user: &'l str,
+    /// The files with its two passwords. They are the same until the lock-down.
+    of_job: &'l str,
+    of_gate: &'l str,
 }
 
-pub(super) async fn by_network(layout: &Layout, gate: IpAddr) -> io::Result<String> {
-    let allowed = with_peers(gate, &layout.servers, layout.sentinels()).await?;
-    Ok(firewall(&layout.servers.join(", "), &allowed))
-}
-
-/// The user has both passwords until the gate, the replicas and the Sentinels use the new one. So the job works after each
-/// command. A second run keeps the password of the first.
-pub(super) fn by_password(layout: &Layout, url: &Endpoint, user: &str, files: &Passwords) -> String {
-    let (of_job, of_gate) = (shell(&files.of_job), shell(&files.of_gate));
-    let authority = url.authority().map(|file| shell(&file.to_string_lossy()));
-    let authority = authority
-        .map(|file| format!(" --cacert {file}"))
-        .unwrap_or_default();
-    let scheme = scheme(url);
-    let servers = words(&layout.servers);
-    // Replicas and Sentinels usually log in as this user.
-    let is_default = user == "default";
-    let (login, whose) = match is_default {
-        true => (format!("REDISCLI_AUTH=$(cat {of_gate}) redis-cli"), ""),
-        false => (
-            "redis-cli --user ${ADMIN:-default}".into(),
-            ", with the administrator's password in REDISCLI_AUTH, and its user in ADMIN unless that is default",
-        ),
+pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+    let found = find_layout(listener, url).await;
+    let is_hosted = found.as_ref().is_ok_and(|layout| layout.is_hosted);
+    let is_by_network = listener
+        .lock_down
+        .map_or(is_hosted, |kind| kind == LockDown::Network);
+    let Some(account) = Account::of(listener).filter(|_| !is_by_network) else {
+        return firewall(&found?).step(url, request).await;
     };
-    let mut peers = String::new();
-    if is_default && layout.servers.len() > 1 {
-        peers += &format!(
-            "\n    for S in {servers}; do must $S CONFIG SET masterauth $KEY; must $S CONFIG REWRITE; done"
-        );
-    }
-    if let Some(service) = layout.service().filter(|_| is_default) {
-        peers += &format!(
-            "\n    for S in {}; do echo SENTINEL SET {} auth-pass $KEY | redis-cli -u {scheme}://$S{authority} | grep -qx OK ||\n      \
-             stop \"the Sentinel $S refuses the new password; put its own into REDISCLI_AUTH\"; done",
-            words(layout.sentinels()),
-            shell(service)
-        );
-    }
-    let user = shell(user);
-    let steps = format!(
-        r#"    ( stop() {{ echo "The job still works, and the lock-down is not finished: $1" >&2; exit 1; }}
-    ask() {{ AT=$1; shift; echo "$@" | {login} -u {scheme}://$AT{authority} 2>&1; }}
-    must() {{ SAID=$(ask "$@"); [ "$SAID" = OK ] || stop "$1 refuses $2 $3: ${{SAID%%,*}}. For other ways, see docs/hosted-stores.md"; }}
-    save() {{ if ask $1 CONFIG GET aclfile | tail -n +2 | grep -q .; then must $1 ACL SAVE; else must $1 CONFIG REWRITE; fi; }}
-    KEY=$(cat {of_gate}) && test -w {of_gate} || stop "run this as the owner of the gate's files"
-    if cmp -s {of_job} {of_gate}; then KEY=$(openssl rand -hex 20) || exit; fi
-    for S in {servers}; do must $S ACL SETUSER {user}; save $S; done
-    for S in {servers}; do must $S ACL SETUSER {user} ">$KEY"; save $S; done{peers}
-    echo $KEY > {of_gate} && sleep 3 || exit
-    for S in {servers}; do must $S ACL SETUSER {user} resetpass ">$KEY"; save $S; done; echo 'Redis is locked down' )"#
-    );
-    format!(
-        "Redis: give the user {user} a password that only the gate knows. The job keeps its own for the gate. Other clients of this \
-         user need one of their own first, and the user default needs a password in any case. The server must be able to save \
-         its users in a file. On this host{whose}:\n{steps}\n\
-         Open connections stay logged in until CLIENT KILL USER {user}."
-    )
+    // Each node of a cluster has a listener.
+    let has_account = |one: &&Listener| Account::of(one).is_some_and(|own| own.of_gate == account.of_gate);
+    let nodes = Vec::from_iter(request.existing.listeners().iter().filter(has_account));
+    let mut servers = match found {
+        Ok(layout) => firewall(&layout),
+        Err(error) if url.master_name.is_some() => return Err(error),
+        // The password at the store may be in none of the files. The script logs in as the administrator.
+        Err(_) => Firewall {
+            servers: nodes
+                .iter()
+                .map(|node| Ok(node.store()?.address()))
+                .collect::<io::Result<_>>()?,
+            sentinels: Vec::new(),
+        },
+    };
+    servers.servers.sort();
+    servers.sentinels.sort();
+    Ok(Step {
+        text: by_password(account.user, request.direction, &request.run_line(&nodes[0].name)),
+        script: Some(account.script(listener, url, &servers, request.direction)),
+    })
 }
 
-fn words(texts: &[String]) -> String {
-    texts.iter().map(|text| shell(text)).collect::<Vec<_>>().join(" ")
+pub(super) fn firewall(layout: &Layout) -> Firewall {
+    Firewall {
+        servers: layout.servers.clone(),
+        sentinels: layout.sentinels().to_vec(),
+    }
 }
+
+pub(super) fn by_password(user: &str, direction: Direction, run_line: &str) -> String {
+    let what = match direction {
+        Direction::Close => "a password that only the gate knows",
+        Direction::Open => "the job's password again",
+    };
+    let login = match user {
+        "default" => "",
+        _ => ", with an administrator in ADMIN and its password in REDISCLI_AUTH",
+    };
+    format!("Redis: give the user {user} {what}. On this host{login}:\n{run_line}")
+}
+
+/// Tries each login that the listener has. After a change at the store, the first one may be refused.
+async fn find_layout(listener: &Listener, url: &Endpoint) -> io::Result<Layout> {
+    let upstream = &listener.upstream;
+    let login = |keys: &Value, user: &str, file: &str| {
+        let password = secret_in(keys[file].as_str()?).ok()?;
+        Some(url.with_login(keys[user].as_str().unwrap_or_default(), Some(&password)))
+    };
+    let of_sentinels = login(upstream, "sentinel_username", "sentinel_password_file");
+    let others = [&upstream["credentials"], upstream]
+        .into_iter()
+        .chain(listener.writers());
+    let others = others.filter_map(|keys| login(keys, "username", "password_file"));
+    for url in of_sentinels.into_iter().chain(others) {
+        if let Ok(layout) = Layout::find(&url, url.master_name.clone()).await {
+            return Ok(layout);
+        }
+    }
+    let as_admin = url.with_login(
+        &variable("ADMIN").unwrap_or_default(),
+        variable(PASSWORD).as_deref(),
+    );
+    Layout::find(&as_admin, url.master_name.clone()).await
+}
+
+impl Account<'_> {
+    fn of(listener: &Listener) -> Option<Account<'_>> {
+        let own = &listener.upstream["credentials"];
+        let client = listener
+            .writers()
+            .find(|client| user_in(client) == user_in(own))?;
+        Some(Account {
+            user: user_in(own),
+            of_job: client["password_file"].as_str()?,
+            of_gate: own["password_file"].as_str()?,
+        })
+        .filter(|account| account.of_job != account.of_gate)
+    }
+
+    fn script(&self, listener: &Listener, url: &Endpoint, all: &Firewall, direction: Direction) -> String {
+        let upstream = &listener.upstream;
+        let authority = url.authority().unwrap_or_default();
+        let variables = [
+            ("NAME", self.user),
+            ("FILE_OF_JOB", self.of_job),
+            ("FILE_OF_GATE", self.of_gate),
+            ("SCHEME", scheme(url)),
+            ("CA_FILE", &authority.to_string_lossy()),
+            ("SERVERS", &all.servers.join(" ")),
+            ("SENTINELS", &all.sentinels.join(" ")),
+            ("SERVICE", url.master_name.as_deref().unwrap_or_default()),
+            (
+                "SENTINEL_USER",
+                upstream["sentinel_username"].as_str().unwrap_or("default"),
+            ),
+            (
+                "FILE_OF_SENTINELS",
+                upstream["sentinel_password_file"].as_str().unwrap_or_default(),
+            ),
+        ];
+        let step = match direction {
+            Direction::Close => "close",
+            Direction::Open => "open",
+        };
+        script(ABOUT, &variables, &[step.into()], include_str!("password.sh"))
+    }
+}
+
+fn user_in(keys: &Value) -> &str {
+    keys["username"].as_str().unwrap_or("default")
+}
+
+const ABOUT: &str = "Changes the password of the job's user in Redis, and in the gate's file. You can run it again at any time.\n\
+    Unless that user is default, put an administrator into ADMIN, and its password into REDISCLI_AUTH.";

@@ -22,7 +22,9 @@ use crate::endpoint::{Endpoint, Reading, UrlError};
 use crate::hold::OwnPort;
 use crate::locks::sentinel_service;
 use crate::report::{Proof, Report};
+use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, TrialRead};
+use crate::setup::lock_down::{Request, Step};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
 use crate::wire::report::PROOF;
@@ -40,6 +42,10 @@ impl Store for Redis {
 
     async fn draft(&self, draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         draft::add(draft, urls).await
+    }
+
+    async fn lock_down(&self, listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+        lock_down::of_listener(listener, url, request).await
     }
 
     async fn read_both_ways(&self, way: &TrialRead, port: &OwnPort) -> Result<Answers, ClientError> {
@@ -95,7 +101,7 @@ impl Store for Redis {
 }
 
 /// The first Sentinel of a URL that is spelled as for a lock.
-pub(in crate::setup) fn of_sentinels(parts: Parts<'_>) -> Result<Endpoint, UrlError> {
+pub(super) fn of_sentinels(parts: Parts<'_>) -> Result<Endpoint, UrlError> {
     let found = sentinel_service(Parts { login: "", ..parts });
     let (has_tls, hosts, master) = found.ok_or(UrlError::NoMaster)?;
     let first = Parts {

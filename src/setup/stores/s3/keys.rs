@@ -2,64 +2,39 @@
 
 use std::io;
 
+use serde_json::Value;
+
 use crate::clients::aws::{Keys, Source};
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, Yaml, whole_path, yaml};
 
-pub(super) enum Signer {
-    /// The job's own signature stays.
-    Job,
-    GateWithKeys(KeyFiles),
-    GateWithRole,
-}
-
 /// The paths of two files with keys.
+#[derive(Clone)]
 pub(super) struct KeyFiles {
     pub access: String,
     pub secret: String,
 }
 
-impl Signer {
-    /// The gate signs if it can check the job's `keys`. Also returns the value of `upstream.credentials`.
-    pub fn add(
-        draft: &mut Draft,
-        listener: &str,
-        keys: Option<&Keys>,
-        store: &Endpoint,
-    ) -> io::Result<(Signer, Option<Yaml>)> {
-        let Some(keys) = keys else {
-            return Ok((Signer::Job, None));
-        };
-        let (signer, source) = match draft.wishes.role.source() {
-            Some(role) => {
-                draft.steps.note(format!(
-                    "{}: the job gets all rights of the gate's role, also for reads. So give that role the job's rights, and no others.",
-                    store.address()
-                ));
-                draft.uses_role = true;
-                (Signer::GateWithRole, keys_of_role(role)?)
-            }
-            None => {
-                let files = KeyFiles::add(draft, listener, keys)?;
-                let source = files.keys();
-                (Signer::GateWithKeys(files), source)
-            }
-        };
-        let own = yaml! { region: &*keys.region, host: store.host() }.and(source);
-        Ok((signer, Some(yaml! { s3: own })))
-    }
-
-    /// That of a listener in the file.
-    pub fn of(listener: &Listener) -> Signer {
-        let own = &listener.upstream["credentials"]["s3"];
-        let file = |key: &str| own[key].as_str().map(str::to_owned);
-        match file("access_key_file").zip(file("secret_key_file")) {
-            Some((access, secret)) => Signer::GateWithKeys(KeyFiles { access, secret }),
-            None if own.is_object() => Signer::GateWithRole,
-            None => Signer::Job,
+/// The value of `upstream.credentials`, for the files of the gate's keys. Without files, the gate has the role of the wishes.
+pub(super) fn credentials(
+    draft: &mut Draft,
+    files: Option<&KeyFiles>,
+    keys: &Keys,
+    store: &Endpoint,
+) -> io::Result<Yaml> {
+    let source = match (files, draft.wishes.role.source()) {
+        (Some(files), _) => files.keys(),
+        (None, role) => {
+            draft.steps.risk(format!(
+                "{}: the job gets all rights of the gate's role, also for reads. Keep them the same as the job's.",
+                store.address()
+            ));
+            draft.uses_role = true;
+            keys_of_role(role.expect("only a gate with a role has no files"))?
         }
-    }
+    };
+    Ok(yaml! { s3: yaml! { region: &*keys.region, host: store.host() }.and(source) })
 }
 
 fn keys_of_role(role: Source) -> io::Result<Yaml> {
@@ -83,6 +58,32 @@ impl KeyFiles {
             access: draft.secret(&format!("{name}-access-key"), keys.access_key())?,
             secret: draft.secret(&format!("{name}-secret-key"), keys.secret_key())?,
         })
+    }
+
+    /// `None` if the gate doesn't sign, or has a role.
+    pub fn of_gate(listener: &Listener) -> Option<KeyFiles> {
+        KeyFiles::read(&listener.upstream["credentials"]["s3"])
+    }
+
+    /// Those of each client that may write.
+    pub fn of_clients(listener: &Listener) -> impl Iterator<Item = KeyFiles> {
+        listener
+            .writers()
+            .filter_map(|client| KeyFiles::read(&client["s3"]))
+    }
+
+    fn read(keys: &Value) -> Option<KeyFiles> {
+        Some(KeyFiles {
+            access: keys["access_key_file"].as_str()?.into(),
+            secret: keys["secret_key_file"].as_str()?.into(),
+        })
+    }
+
+    /// Whether a client has the very same files, also by a link.
+    pub fn are_those_of_a_client(&self, listener: &Listener) -> bool {
+        let real =
+            |files: &KeyFiles| [&files.access, &files.secret].map(|path| std::fs::canonicalize(path).ok());
+        KeyFiles::of_clients(listener).any(|files| real(&files) == real(self))
     }
 
     pub fn keys(&self) -> Yaml {

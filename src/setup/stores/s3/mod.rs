@@ -1,17 +1,21 @@
-//! Buckets of S3. The gate checks the job's signature, and signs with keys of its own or with a role. Its keys are the
-//! job's at first, and the lock-down replaces them. A URL without a path stands for all buckets.
+//! Buckets of S3. The gate checks the job's signature, and signs again for the store's own name. It uses the job's keys
+//! for that, unless it has a role, or the store's lock-down needs a second user. A URL without a path stands for all buckets.
 //!
 //! The gate can't check temporary keys. Such a job keeps its own signature, and the gate lends it nothing.
 
+mod closing;
 mod keys;
-mod lock_down;
+pub(super) mod lock_down;
+mod minio;
 mod own_signature;
+mod policy;
 
 use std::io;
 use std::net::IpAddr;
 
-use self::keys::{KeyFiles, Signer};
-use super::drafting::{takes_any_password, upstream_tls};
+use self::closing::Closing;
+use self::keys::KeyFiles;
+use super::drafting::{secret_in, takes_any_password, upstream_tls};
 use super::location::{Location, own_listeners};
 use crate::clients::aws::Keys;
 use crate::clients::http::{Login, s3_code};
@@ -19,12 +23,19 @@ use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, Position, Yaml, yaml};
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Product {
+    Minio,
+    Amazon,
+    Other,
+}
+
 /// The listener for some buckets.
 struct Entrance {
     name: String,
     /// The `HOST:PORT` at which the jobs reach it.
     address: String,
-    signer: Signer,
+    closing: Closing,
 }
 
 /// The buckets have the same server. A job has one address for all of them.
@@ -39,16 +50,16 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
     // The `Host` that the job must sign, if the name of the local port won't do.
     let host = match keys {
         Some(_) => None,
-        None => own_signature::needed_host(draft, first).await?,
+        None => own_signature::needed_host(first).await?,
     };
-    let own = own_listeners(draft, buckets)?;
-    let entrance = match own.iter().find(|listener| has_login(listener, keys)) {
-        Some(listener) => extend(draft, listener, buckets),
+    let entrance = match listener_to_extend(draft, buckets, keys)? {
+        Some(listener) => extend(draft, &listener, buckets)?,
         None => add_listener(draft, buckets, keys, host.as_deref())?,
     };
     let via = match &host {
         Some(host) => own_signature::by_proxy(draft, first, host, &entrance.address)?,
-        None => by_variable(draft, url, &entrance.address),
+        // `AWS_ENDPOINT_URL` would send each other service to the gate too, also STS.
+        None => draft.via(VARIABLE, &url.without_path(), &entrance.address, ""),
     };
     for bucket in buckets {
         draft.ways.push(bucket.way(&entrance.name, &via, host.clone()));
@@ -57,17 +68,23 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
     let places: Vec<_> = buckets.iter().map(|bucket| bucket.in_words("bucket")).collect();
     draft.steps.found.push(format!(
         "S3{} at {}, with {}",
-        if is_minio(first) { " (MinIO)" } else { "" },
+        if Product::of(first) == Product::Minio {
+            " (MinIO)"
+        } else {
+            ""
+        },
         url.address(),
         places.join(" and ")
     ));
     draft.steps.note(format!(
-        "{}: the gate refuses writes outside the named buckets and folders.",
-        url.address()
+        "S3: the gate refuses writes outside the named buckets and folders{}.",
+        if keys.is_some() {
+            ", form uploads, STS and the admin API"
+        } else {
+            ""
+        }
     ));
-    let lock_down = lock_down::of(draft, buckets, keys, &entrance.signer).await?;
-    draft.steps.lock_down.push(lock_down);
-    Ok(())
+    entrance.closing.add_step(draft, &entrance.name, buckets).await
 }
 
 fn add_listener(
@@ -77,55 +94,84 @@ fn add_listener(
     host: Option<&str>,
 ) -> io::Result<Entrance> {
     let url = buckets[0].url;
+    let product = Product::of(&buckets[0]);
     let name = draft.unique("s3");
-    let client = keys.map(|keys| client(draft, &name, keys, &url.address()));
-    let (signer, credentials) = Signer::add(draft, &name, keys, url)?;
-    let keys = yaml! {
-        s3: yaml! { domains: domains(draft, (keys.is_some() || host.is_some()).then_some(url)) },
-        clients: Vec::from_iter(client.transpose()?),
-        upstream: yaml! {
-            url: url.for_upstream(""),
-            host: host.filter(|_| !is_amazon(&buckets[0])),
-            tls: upstream_tls(draft, url)?,
-            credentials: credentials,
-        },
-        rules: rules(draft, &name, buckets),
+    let of_job = keys
+        .map(|keys| KeyFiles::add(draft, &format!("{name}-job"), keys))
+        .transpose()?;
+    let closing = Closing::of_new(draft, &name, product, keys)?;
+    let of_gate = match &closing {
+        _ if draft.wishes.role.source().is_some() => None,
+        Closing::OwnUser { of_gate } => of_gate.as_ref(),
+        Closing::Secret { .. } | Closing::Network => of_job.as_ref(),
     };
+    let credentials = keys.map(|keys| keys::credentials(draft, of_gate, keys, url));
+    let keys = draft
+        .lock_down_key(matches!(closing, Closing::Network))
+        .and(yaml! {
+            s3: yaml! { domains: domains(draft, (keys.is_some() || host.is_some()).then_some(url)) },
+            clients: Vec::from_iter(of_job.iter().map(|files| yaml! { name: "job", s3: files.keys() })),
+            upstream: yaml! {
+                url: url.for_upstream(""),
+                host: host.filter(|_| product != Product::Amazon),
+                tls: upstream_tls(draft, url)?,
+                credentials: credentials.transpose()?,
+                referer_file: closing.referer_file(),
+            },
+            rules: rules(draft, &name, buckets),
+        });
     let address = draft.listener(&name, 8080, keys);
     Ok(Entrance {
         name,
         address,
-        signer,
+        closing,
     })
 }
 
-fn extend(draft: &mut Draft, listener: &Listener, buckets: &[Location<'_>]) -> Entrance {
+fn extend(draft: &mut Draft, listener: &Listener, buckets: &[Location<'_>]) -> io::Result<Entrance> {
     let rules = rules(draft, &listener.name, buckets);
-    Entrance {
+    Ok(Entrance {
         name: listener.name.clone(),
         address: draft.extend(listener, rules, Position::Last),
-        signer: Signer::of(listener),
+        closing: Closing::of_existing(draft, listener, Product::of(&buckets[0]))?,
+    })
+}
+
+/// A job has one endpoint for a server, so its further buckets belong to the listener that it has there.
+fn listener_to_extend(
+    draft: &mut Draft,
+    buckets: &[Location<'_>],
+    keys: Option<&Keys>,
+) -> io::Result<Option<Listener>> {
+    let url = buckets[0].url;
+    let mut own = own_listeners(draft, buckets)?;
+    own.retain(|listener| listener.s3.is_object());
+    let has_keys = |listener: &Listener, keys: &Keys| {
+        let mut known = KeyFiles::of_clients(listener).map(|files| secret_in(&files.access));
+        known.any(|key| key.is_ok_and(|key| key == keys.access_key()))
+    };
+    let takes_job = |listener: &&Listener| match keys {
+        // A server that takes the same keys at the same address is the same, also under another name.
+        Some(keys) => {
+            has_keys(listener, keys) && listener.store().is_ok_and(|own| own.family() == url.family())
+        }
+        None => listener.clients.is_null() && listener.has_url_of(url),
+    };
+    let found = own.iter().find(takes_job);
+    match (found, own.iter().find(|listener| listener.has_url_of(url))) {
+        (None, Some(other)) if matches!(buckets[0].login, Login::Anonymous) => {
+            return Err(io::Error::other(format!(
+                "the listener {:?} takes this job only with its keys; put them into AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+                other.name
+            )));
+        }
+        (None, Some(other)) => draft.steps.note(format!(
+            "Warning: the listener {} has other keys for this job, so these get a second port. For new keys, see docs/changes.md.",
+            other.name
+        )),
+        (Some(_), _) | (None, None) => {}
     }
-}
-
-/// Whether this is a listener for S3 that takes the job as it is now.
-fn has_login(listener: &Listener, keys: Option<&Keys>) -> bool {
-    let clients = listener.clients.as_array().map(Vec::as_slice).unwrap_or_default();
-    let mut files = clients
-        .iter()
-        .filter_map(|client| client["s3"]["access_key_file"].as_str());
-    let has =
-        |file, keys: &Keys| std::fs::read_to_string(file).is_ok_and(|key| key.trim() == keys.access_key());
-    listener.s3.is_object() && keys.map_or(clients.is_empty(), |keys| files.any(|file| has(file, keys)))
-}
-
-/// `AWS_ENDPOINT_URL` would send each other service to the gate too, also STS.
-fn by_variable(draft: &mut Draft, url: &Endpoint, listener: &str) -> String {
-    draft.steps.note(format!(
-        "S3: some tools ignore {VARIABLE}; docs/data-lake.md has their own settings. Only the lock-down of step 4 stops \
-         such a tool from writing past the gate."
-    ));
-    draft.via(VARIABLE, &url.without_path(), listener, "")
+    Ok(found.cloned())
 }
 
 /// Under `--catch` or a proxy, the job keeps the store's own name. A store other than Amazon's may not look for a bucket in
@@ -167,7 +213,10 @@ async fn check(bucket: &Location<'_>) -> io::Result<()> {
 
 fn permanent_keys<'p>(draft: &mut Draft, bucket: &'p Location<'_>) -> io::Result<Option<&'p Keys>> {
     let why = match &bucket.login {
-        Login::S3(keys) if !keys.are_temporary() => return Ok(Some(keys)),
+        Login::S3(keys) if !keys.are_temporary() => {
+            draft.note_login();
+            return Ok(Some(keys));
+        }
         Login::S3(_) => "the job's keys are temporary",
         Login::Anonymous | Login::Password { .. } => {
             "init has found no keys in AWS_ACCESS_KEY_ID or a profile"
@@ -181,15 +230,6 @@ fn permanent_keys<'p>(draft: &mut Draft, bucket: &'p Location<'_>) -> io::Result
     }
     draft.note_no_login(&bucket.url.address(), why);
     Ok(None)
-}
-
-fn client(draft: &mut Draft, listener: &str, keys: &Keys, store: &str) -> io::Result<Yaml> {
-    let files = KeyFiles::add(draft, &format!("{listener}-job"), keys)?;
-    draft.note_login(store, &format!("{} and {}", files.access, files.secret));
-    draft.steps.note(format!(
-        "{store}: the gate refuses form uploads, STS, the admin API, x-amz- fields that are not signed, and Signature Version 2 except in presigned URLs of objects."
-    ));
-    Ok(yaml! { name: "job", s3: files.keys() })
 }
 
 /// The holder of a whole bucket may also change its settings, or remove it.
@@ -207,12 +247,24 @@ fn rules(draft: &mut Draft, listener: &str, buckets: &[Location<'_>]) -> Vec<Yam
     rules
 }
 
-fn is_minio(bucket: &Location<'_>) -> bool {
-    bucket.server().starts_with("MinIO")
-}
+impl Product {
+    fn of(bucket: &Location<'_>) -> Product {
+        Product::named(bucket.server())
+    }
 
-fn is_amazon(bucket: &Location<'_>) -> bool {
-    bucket.server() == "AmazonS3"
+    /// `server` is that field of an answer.
+    fn named(server: &str) -> Product {
+        match server {
+            "AmazonS3" => Product::Amazon,
+            _ if server.starts_with("MinIO") => Product::Minio,
+            _ => Product::Other,
+        }
+    }
+
+    /// Whether its policies are known to have `aws:Referer`.
+    fn has_conditions(self) -> bool {
+        self != Product::Other
+    }
 }
 
 const VARIABLE: &str = "AWS_ENDPOINT_URL_S3";

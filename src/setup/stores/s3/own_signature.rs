@@ -13,16 +13,8 @@ use crate::setup::draft::{Draft, Proxy};
 use crate::setup::stores::location::{Location, in_short};
 
 /// The store's own `Host`, unless the same store is shown to answer under the name of a local port.
-pub(super) async fn needed_host(draft: &mut Draft, bucket: &Location<'_>) -> io::Result<Option<String>> {
-    if !takes_any_name(bucket).await? {
-        return Ok(Some(bucket.url.host().to_owned()));
-    }
-    draft.steps.note(format!(
-        "{}: the job keeps its own signature, so the store gets the name of hold's local port in Host. init has tried that, \
-         and got the same answer as under the store's own name.",
-        bucket.url.address()
-    ));
-    Ok(None)
+pub(super) async fn needed_host(bucket: &Location<'_>) -> io::Result<Option<String>> {
+    Ok((!takes_any_name(bucket).await?).then(|| bucket.url.host().to_owned()))
 }
 
 /// Equal answers are not enough, because two empty stores look alike.
@@ -86,9 +78,7 @@ pub(super) fn by_proxy(
         gate: gate.clone(),
     });
     draft.steps.note(format!(
-        "{}: the store may need its own name in the job's signature, so hold's port is the job's HTTP proxy. Except at Amazon, \
-         the bucket must be in the path. If the job uses other hosts without TLS, add them to no_proxy. A tool that ignores http_proxy goes to the store \
-         directly and without TLS, and only the lock-down of step 4 stops it.",
+        "{}: hold's port is the job's HTTP proxy, so add its other hosts without TLS to no_proxy.",
         url.address()
     ));
     Ok(gate)

@@ -10,9 +10,8 @@ use super::{Database, Way, login_of};
 use crate::clients::{ClientError, Rejection};
 use crate::endpoint::{Endpoint, UrlError};
 use crate::setup::draft::{self, Draft, LockStep, Target, Yaml, yaml};
-use crate::setup::stores::drafting::{
-    check_store, firewall, grouped, source_for_store, upstream_tls, with_peers,
-};
+use crate::setup::stores::drafting::{check_store, grouped, upstream_tls};
+use crate::setup::stores::firewall::Firewall;
 
 /// One account of the job at a server.
 pub(in crate::setup::stores) struct Account<'u> {
@@ -35,7 +34,6 @@ impl<'u> Account<'u> {
     /// Tries the logins of these URLs. `fallbacks` are for a job that has yet to create its database.
     pub async fn all_of(
         database: &'static dyn Database,
-        draft: &mut Draft,
         urls: &[&'u Endpoint],
         fallbacks: &[&str],
     ) -> io::Result<Vec<Account<'u>>> {
@@ -56,7 +54,7 @@ impl<'u> Account<'u> {
             };
             account.check_names().await?;
             account.choose_tls().await?;
-            account.enter(draft, fallbacks).await?;
+            account.enter(fallbacks).await?;
             accounts.push(account);
         }
         Ok(accounts)
@@ -111,17 +109,13 @@ impl<'u> Account<'u> {
         }
     }
 
-    async fn enter(&mut self, draft: &mut Draft, fallbacks: &[&str]) -> io::Result<()> {
-        let store = self.server.address();
+    async fn enter(&mut self, fallbacks: &[&str]) -> io::Result<()> {
         for database in &self.databases {
             match self.log_in(database).await {
                 Ok(()) => self.entrance = Some(database.clone()),
                 Err(error) if self.lacks_password(&error) => return Ok(()),
                 Err(error) if error.rejection() == Some(Rejection::NoDatabase) => {
                     self.missing.push(database.clone());
-                    draft
-                        .steps
-                        .note(format!("{store}: the database {database} doesn't exist yet."));
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -185,6 +179,8 @@ impl<'u> Account<'u> {
 
     /// The rules for the databases of its URLs. The one in the resource's name needs none beside a rule for all databases.
     pub fn named_rules(&self, draft: &mut Draft, fence: &Yaml, resource: Option<&str>) -> Vec<Yaml> {
+        // The rules of a service don't have that name.
+        let resource = resource.filter(|_| draft.wishes.guards.is_empty());
         let in_resource = resource.and_then(|name| Some(name.split_once('/')?.1));
         let named = self
             .databases
@@ -208,6 +204,12 @@ impl<'u> Account<'u> {
             draft.steps.stores.push(url.for_job(user, database));
             // A database that doesn't exist yet is tried in another one.
             let is_missing = self.missing.contains(database);
+            if is_missing {
+                draft.steps.note(format!(
+                    "{}: the database {database} doesn't exist yet.",
+                    server.address()
+                ));
+            }
             let tried = self
                 .entrance
                 .as_ref()
@@ -225,7 +227,7 @@ impl<'u> Account<'u> {
         }
         let tls = match server.checks_certificate() {
             true => "",
-            false => ". The gate connects without TLS. For TLS, add ?sslrootcert=FILE to the URL",
+            false => ", without TLS (for TLS, add ?sslrootcert=FILE)",
         };
         draft.steps.found.push(format!(
             "{} at {}, with the database {}{tls}",
@@ -236,32 +238,12 @@ impl<'u> Account<'u> {
             server.address(),
             self.databases.join(" and the database ")
         ));
-        draft.steps.note(format!(
-            "{}: the gate takes only the job's account, and leaves its password to the server.",
-            server.address()
-        ));
-    }
-
-    /// Adds a lock-down that closes the server to this account.
-    pub fn lock_down(&self, draft: &mut Draft, steps: &str) {
-        draft.steps.lock_down.push(format!(
-            "If another application logs in as {}, first give it a user of its own. Other users keep their access.\n{steps}{}",
-            self.user,
-            draft.warning_of_one_host()
-        ));
     }
 
     /// Adds a lock-down that closes the whole server to other hosts.
     pub async fn lock_down_network(&self, draft: &mut Draft) -> io::Result<()> {
-        let servers: Vec<_> = self
-            .server
-            .for_each_host()
-            .iter()
-            .map(Endpoint::address)
-            .collect();
-        let allowed = with_peers(source_for_store(&self.server).await?, &servers, &[]).await?;
-        let steps = firewall(&servers.join(", "), &allowed) + draft.warning_of_one_host();
-        draft.steps.lock_down.push(steps);
+        let step = Firewall::of(&self.server).close_from_here(&self.server).await?;
+        draft.lock_down_by_address(step);
         draft.steps.closes_server = true;
         Ok(())
     }
@@ -275,7 +257,7 @@ impl<'u> Account<'u> {
         draft.steps.lock.get_or_insert(LockStep {
             url: self.urls[0].for_job(user, &self.lock_database()),
             preparation: format!(
-                "Give the lock a database that stays open to the job. In {client}, as the administrator of {}:\n    {statements}",
+                "Give the lock its own database. In {client}, as the administrator of {}:\n    {statements}",
                 self.server.address()
             ),
         });

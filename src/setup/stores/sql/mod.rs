@@ -1,6 +1,7 @@
 //! What PostgreSQL and MySQL share: the job's accounts in a draft, and the scratch table.
 
 mod account;
+mod in_file;
 mod neighbours;
 mod table;
 mod transaction;
@@ -8,6 +9,7 @@ mod transaction;
 use async_trait::async_trait;
 
 pub(super) use self::account::Account;
+pub(super) use self::in_file::urls_of;
 pub(super) use self::neighbours::Neighbours;
 pub(super) use self::table::Table;
 use super::{Answers, Store};

@@ -44,9 +44,8 @@ impl Neighbours {
             }
         }
         if !found.databases.is_empty() {
-            draft.steps.note(format!(
-                "{}: init can't see all grants of the jobs' accounts. Give no job the right to write to another job's database: \
-                 the gate could let such a write pass under the wrong lock.",
+            draft.steps.risk(format!(
+                "{}: init can't see all grants. If a job may write to another job's database, it does so under the wrong lock.",
                 server.address()
             ));
         }
@@ -77,7 +76,7 @@ fn check(listener: &Listener, rule: &Rule, account: &Account<'_>, is_own: bool) 
 }
 
 /// A rule for all databases of an account has the job's first one in its resource.
-fn named_database(rule: &Rule) -> Option<&str> {
+pub(super) fn named_database(rule: &Rule) -> Option<&str> {
     let in_resource = || Some(rule.resource()?.split_once('/')?.1);
     rule.condition("database").or_else(in_resource)
 }

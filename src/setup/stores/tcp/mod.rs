@@ -4,12 +4,15 @@ use std::io::{self, ErrorKind};
 
 use async_trait::async_trait;
 
+use super::firewall::Firewall;
 use super::{Answers, Created, Data, Profile, Reception, Scratch, Store, Stranger};
 use crate::clients::ClientError;
 use crate::endpoint::Endpoint;
 use crate::hold::{OwnPort, Token};
 use crate::report::Refusal;
+use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, TrialRead};
+use crate::setup::lock_down::{Request, Step};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
 use crate::wire::destination::Answer;
@@ -29,6 +32,10 @@ impl Store for Tcp {
 
     async fn draft(&self, _: &mut Draft, _: &[&Endpoint]) -> io::Result<()> {
         Err(lacks("place to inspect").into())
+    }
+
+    async fn lock_down(&self, _: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+        Firewall::of(url).step(url, request).await
     }
 
     async fn read_both_ways(&self, _: &TrialRead, _: &OwnPort) -> Result<Answers, ClientError> {

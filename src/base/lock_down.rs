@@ -1,0 +1,11 @@
+//! The two kinds of lock-down. The configuration and `init` have the same words for them.
+
+/// How a store is closed to the job.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, clap::ValueEnum, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum LockDown {
+    /// Close the store to the job's account. This spares other applications, but needs an administrator's rights.
+    Account,
+    /// Let only the gate's address reach the store. The lock must then live elsewhere.
+    Network,
+}

@@ -1,0 +1,102 @@
+//! The lock-down by network, which suits each store.
+
+use std::collections::BTreeSet;
+use std::io;
+
+use ipnet::IpNet;
+use tokio::net::lookup_host;
+
+use super::drafting::source_for_store;
+use crate::endpoint::Endpoint;
+use crate::setup::lock_down::{Direction, Request, Step, shown};
+
+/// The servers of one store. Each is `HOST:PORT`.
+pub(super) struct Firewall {
+    pub servers: Vec<String>,
+    /// They must still reach the servers, as the servers must reach each other.
+    pub sentinels: Vec<String>,
+}
+
+impl Firewall {
+    /// For the hosts of this URL.
+    pub fn of(url: &Endpoint) -> Firewall {
+        Firewall {
+            servers: url.for_each_host().iter().map(Endpoint::address).collect(),
+            sentinels: Vec::new(),
+        }
+    }
+
+    pub async fn step(&self, url: &Endpoint, request: &Request) -> io::Result<Step> {
+        Ok(Step::from(match request.direction {
+            Direction::Close => self.close(&request.gates_at(url, None).await?).await?,
+            Direction::Open => self.open(),
+        }))
+    }
+
+    /// For a gate on this host.
+    pub async fn close_from_here(&self, url: &Endpoint) -> io::Result<String> {
+        self.close(&[source_for_store(url).await?.into()]).await
+    }
+
+    /// One call of `nft` changes all or nothing, and each port has a chain that a second run replaces.
+    async fn close(&self, gates: &[IpNet]) -> io::Result<String> {
+        let allowed = self.with_peers(gates).await?;
+        let rules = |chain: &str, port: &str| {
+            let mut rules = Vec::from_iter(allowed.iter().map(|network| {
+                let family = if network.addr().is_ipv6() { "ip6" } else { "ip" };
+                format!(
+                    "add rule {chain} tcp dport {port} {family} saddr {} accept",
+                    shown(network)
+                )
+            }));
+            rules.push(format!("add rule {chain} tcp dport {port} reject with tcp reset"));
+            rules
+        };
+        Ok(format!(
+            "{}: let in only {}. That also shuts out readers, other applications and their locks.\n\
+             At a hosted store, change its security group or IP allow list. The job must not share the gate's NAT address.\n\
+             On each host of your own store, run this, and keep the table in /etc/nftables.conf:\n{}",
+            self.names(),
+            Vec::from_iter(allowed.iter().map(shown)).join(", "),
+            self.command(rules)
+        ))
+    }
+
+    fn open(&self) -> String {
+        format!(
+            "{}: at a hosted store, put the job's hosts back into its security group or IP allow list.\n\
+             On each host of your own store, run this, and take these ports out of /etc/nftables.conf:\n{}",
+            self.names(),
+            self.command(|chain, _| vec![format!("delete chain {chain}")])
+        )
+    }
+
+    /// Empties the chain of each port, and goes on with its commands.
+    fn command(&self, of_port: impl Fn(&str, &str) -> Vec<String>) -> String {
+        let ports = self.servers.iter().filter_map(|server| server.rsplit(':').next());
+        let mut commands = vec!["add table inet fencegate".to_owned()];
+        for port in BTreeSet::from_iter(ports) {
+            let chain = format!("inet fencegate port_{port}");
+            commands.push(format!(
+                "add chain {chain} {{ type filter hook input priority -1; }}; flush chain {chain}"
+            ));
+            commands.extend(of_port(&chain, port));
+        }
+        format!("    nft '{}'", commands.join("; "))
+    }
+
+    /// Sorted, so that all nodes of a cluster have the same step.
+    fn names(&self) -> String {
+        let sorted = BTreeSet::from_iter(self.servers.iter().map(String::as_str));
+        Vec::from_iter(sorted).join(", ")
+    }
+
+    async fn with_peers(&self, gates: &[IpNet]) -> io::Result<BTreeSet<IpNet>> {
+        let mut allowed = BTreeSet::from_iter(gates.iter().copied());
+        let peers = self.servers.iter().filter(|_| self.servers.len() > 1);
+        for peer in peers.chain(&self.sentinels) {
+            allowed.extend(lookup_host(peer).await?.map(|address| IpNet::from(address.ip())));
+        }
+        Ok(allowed)
+    }
+}

@@ -1,0 +1,108 @@
+//! Compares what the job's keys for S3 get through the gate with what the store gives them. It only reads.
+//!
+//! The two can differ only if the gate signs as another user. That is a fault if this user is meant to have the job's rights.
+
+use bytes::Bytes;
+use hyper::Response;
+use serde_json::Value;
+
+use super::file::File;
+use crate::clients::http::{Head, Login, s3_code};
+use crate::clients::{ClientError, connect};
+use crate::endpoint::Endpoint;
+use crate::setup::outcome::Outcome;
+use crate::setup::place::Place;
+
+/// The gate has taken a write of the scratch file.
+pub(super) async fn compare(place: &Place, server: &Endpoint) -> Result<Outcome, ClientError> {
+    let mut file = File::new(place);
+    let reads_through_gate = file.read(&place.subject).await.is_ok();
+    let has_copy = place
+        .gates
+        .iter()
+        .filter_map(|gate| gate.report())
+        .any(|report| report.has_copied_user);
+    if !matches!(file.login, Login::S3(_)) {
+        return Ok(Outcome::Unknown("the job has no keys".into()));
+    }
+    let lost = lost_right(place, server, &file.login, reads_through_gate).await;
+    Ok(match (lost, has_copy) {
+        (Ok(Some(lost)), true) => Outcome::failure(format!("{lost}. {COPY}")),
+        (Ok(Some(lost)), false) => Outcome::warning(format!(
+            "{lost}. The gate lends its own login. If the job is to lose that too, remove it from the listener's clients"
+        )),
+        (_, true) => Outcome::warning(COPY.into()),
+        (Ok(None), false) => {
+            Outcome::Shown("the store takes the job's keys, and lets them read here as the gate does".into())
+        }
+        (Err(error), false) => return Err(error),
+    })
+}
+
+async fn lost_right(
+    place: &Place,
+    server: &Endpoint,
+    login: &Login,
+    reads_through_gate: bool,
+) -> Result<Option<&'static str>, ClientError> {
+    let answer = get(server, login, &place.subject).await?;
+    match s3_code(&answer) {
+        Some("InvalidAccessKeyId" | "SignatureDoesNotMatch") => {
+            return Ok(Some("the store refuses the job's keys, but the gate takes them"));
+        }
+        Some("AccessDenied") if reads_through_gate => {
+            return Ok(Some(
+                "the job may read here through the gate, but not at the store",
+            ));
+        }
+        _ => {}
+    }
+    if answer
+        .headers()
+        .get("server")
+        .is_none_or(|name| !name.as_bytes().starts_with(b"MinIO"))
+    {
+        return Ok(None);
+    }
+    // The lock-down denies a direct write, so only the job's policies show whether it would be allowed.
+    let account = get(server, login, "/minio/admin/v3/accountinfo").await?;
+    let account: Value = serde_json::from_slice(account.body()).unwrap_or_default();
+    let object = format!("arn:aws:s3:::{}/{}", place.path, place.name);
+    let may_write = !account["Policy"].is_object() || may_allow(&account["Policy"], "s3:PutObject", &object);
+    Ok((!may_write)
+        .then_some("the job may write here through the gate, but none of its policies allows that"))
+}
+
+async fn get(server: &Endpoint, login: &Login, target: &str) -> Result<Response<Bytes>, ClientError> {
+    let head = Head {
+        method: "GET",
+        host: &server.short_address(),
+        target,
+        fields: &[],
+    };
+    Ok(login.ask(connect(server).await?, head, b"").await?)
+}
+
+/// A condition, a variable or a missing list counts as fitting.
+fn may_allow(policy: &Value, action: &str, resource: &str) -> bool {
+    let has = |patterns: &Value, text: &str| {
+        let fits = |pattern: &Value| pattern.as_str().is_none_or(|pattern| may_fit(pattern, text));
+        patterns
+            .as_array()
+            .is_none_or(|patterns| patterns.iter().any(fits))
+    };
+    let mut statements = policy["Statement"].as_array().into_iter().flatten();
+    statements
+        .any(|one| one["Effect"] == "Allow" && has(&one["Action"], action) && has(&one["Resource"], resource))
+}
+
+/// Only the part before the first wildcard or variable is compared.
+fn may_fit(pattern: &str, text: &str) -> bool {
+    match pattern.split_once(['*', '?', '$']) {
+        Some((start, _)) => text.starts_with(start),
+        None => pattern == text,
+    }
+}
+
+const COPY: &str = "The gate's user has a copy of the job's rights, which no later change reaches. On the gate's host, \
+    `fencegate lock-down` prints the way to a lock-down without a copy";

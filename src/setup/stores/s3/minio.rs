@@ -1,0 +1,192 @@
+//! The script that makes MinIO's policies agree with the file. `minio.sh` has its functions.
+//!
+//! Each listener has one policy. Its name begins with a hash of the file's secret, so a second run finds the policies of
+//! this file, also those of a listener that is gone.
+
+use std::io;
+use std::path::Path;
+
+use ring::digest::{SHA256, digest};
+
+use super::Product;
+use super::keys::KeyFiles;
+use super::lock_down::places_of;
+use crate::base::{hex, percent};
+use crate::endpoint::Endpoint;
+use crate::report::is_copied_user;
+use crate::setup::draft::existing::Listener;
+use crate::setup::draft::whole_path;
+use crate::setup::lock_down::{Direction, Request, Step, call, script};
+use crate::setup::stores::drafting::secret_in;
+
+/// What the script must know of a listener.
+struct Job<'l> {
+    listener: &'l Listener,
+    /// Those of its clients that may write.
+    access_keys: Vec<String>,
+}
+
+/// The policies of all listeners at one server are made in one run, because a place can move from one to another.
+pub(super) fn step(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
+    let all = request.existing.listeners().iter();
+    let is_locked =
+        |one: &&Listener| one.referer_file().is_some() && KeyFiles::of_clients(one).next().is_some();
+    let (chosen, kept): (Vec<_>, Vec<_>) = match request.direction {
+        Direction::Close => {
+            let here = all
+                .clone()
+                .filter(is_locked)
+                .filter(|one| one.has_url_of(url) && one.referer_file() == listener.referer_file());
+            (here.collect(), all.collect())
+        }
+        Direction::Open => all.partition(|one| one.name == listener.name),
+    };
+    let jobs = chosen.into_iter().map(Job::of).collect::<io::Result<Vec<_>>>()?;
+    let mut steps = Vec::new();
+    for job in jobs.iter().filter(|_| request.direction == Direction::Close) {
+        steps.push(job.deny()?);
+    }
+    let kept = kept.into_iter().filter_map(|one| policy_name(one).transpose());
+    let kept = kept.collect::<io::Result<Vec<_>>>()?;
+    steps.push(call("remove_all_but", kept.iter().map(String::as_str)));
+    for job in &jobs {
+        steps.extend(job.end_earlier_lock_down(request)?);
+    }
+    steps.push(call("echo", [done(request.direction)]));
+    // No policy has this name.
+    let prefix = prefix(jobs[0].listener)?.unwrap_or("fencegate-none-".into());
+    let variables = [("ALIAS", &*request.alias), ("PREFIX", &*prefix)];
+    Ok(Step {
+        text: text(&request.alias, &request.run_line(&jobs[0].listener.name)),
+        script: Some(script(&about(url), &variables, &steps, include_str!("minio.sh"))),
+    })
+}
+
+pub(super) fn text(alias: &str, run_line: &str) -> String {
+    format!(
+        "MinIO: on this host, after `mc alias set {alias} URL` with an administrator's keys:\n{run_line} {}",
+        call("--alias", [alias])
+    )
+}
+
+impl Job<'_> {
+    fn of(listener: &Listener) -> io::Result<Job<'_>> {
+        let access_keys = KeyFiles::of_clients(listener).map(|files| secret_in(&files.access));
+        Ok(Job {
+            listener,
+            access_keys: access_keys.collect::<io::Result<_>>()?,
+        })
+    }
+
+    fn deny(&self) -> io::Result<String> {
+        let name = policy_name(self.listener)?.unwrap_or_default();
+        let words = [&*name, self.listener.referer_file().unwrap_or_default()];
+        let words = words
+            .into_iter()
+            .chain(self.access_keys.iter().map(String::as_str));
+        let policy = places_of(self.listener).denial(Product::Minio, Some("@SECRET@"));
+        Ok(format!("{} <<'POLICY'\n{policy:#}\nPOLICY", call("deny", words)))
+    }
+
+    /// Up to version 0.8, the job's user lost all writes, and the gate got a user with a copy of its rights. The old denial
+    /// goes before the gate takes the job's keys, so the job can write at each moment.
+    fn end_earlier_lock_down(&self, request: &Request) -> io::Result<Vec<String>> {
+        let copy = self.copy_of_keys()?;
+        let is_closing = request.direction == Direction::Close;
+        let mut steps = Vec::new();
+        if is_closing && copy.as_ref().is_some_and(|copy| is_copied_user(&copy.user)) {
+            steps.push(call("reload_gate", [&*request.file]));
+        }
+        let places = places_of(self.listener);
+        for key in &self.access_keys {
+            let words = [if is_closing { "all" } else { "unconditional" }, key];
+            steps.push(call(
+                "remove_earlier",
+                words.into_iter().chain(places.of_objects()),
+            ));
+        }
+        let Some(Copy {
+            user,
+            of_job,
+            of_gate,
+        }) = copy
+        else {
+            return Ok(steps);
+        };
+        for (target, link) in [(of_job.access, of_gate.access), (of_job.secret, of_gate.secret)] {
+            steps.push(call("link", [&*link_target(&target, &link)?, &*link]));
+        }
+        if is_copied_user(&user) && request.existing.may_have_several_gates() {
+            let advice = format!(
+                "Give the other gates the same files. Then: mc admin user remove {} {user}",
+                request.alias
+            );
+            steps.push(call("echo", [&*advice]));
+        } else if is_copied_user(&user) {
+            steps.push(call("remove_copy", [&*user]));
+        }
+        Ok(steps)
+    }
+
+    /// `None` if the gate reads the job's own files, or has a user or a role that an operator has given it.
+    fn copy_of_keys(&self) -> io::Result<Option<Copy>> {
+        let (Some(of_gate), Some(of_job)) = (
+            KeyFiles::of_gate(self.listener),
+            KeyFiles::of_clients(self.listener).next(),
+        ) else {
+            return Ok(None);
+        };
+        let user = secret_in(&of_gate.access)?;
+        let is_copy = is_copied_user(&user) || self.access_keys == [user.clone()];
+        Ok(
+            (is_copy && !of_gate.are_those_of_a_client(self.listener)).then_some(Copy {
+                user,
+                of_job,
+                of_gate,
+            }),
+        )
+    }
+}
+
+/// The gate has files of its own, which an earlier `init` has made.
+struct Copy {
+    /// The access key in them.
+    user: String,
+    of_job: KeyFiles,
+    of_gate: KeyFiles,
+}
+
+/// A link inside one folder still works after that folder has moved.
+fn link_target(target: &str, link: &str) -> io::Result<String> {
+    let target = Path::new(target);
+    match target.file_name() {
+        Some(name) if target.parent() == Path::new(link).parent() => Ok(name.to_string_lossy().into()),
+        _ => whole_path(target),
+    }
+}
+
+fn policy_name(listener: &Listener) -> io::Result<Option<String>> {
+    let name = percent::encoded(&listener.name).replace('%', ".");
+    Ok(prefix(listener)?.map(|prefix| prefix + &name))
+}
+
+fn prefix(listener: &Listener) -> io::Result<Option<String>> {
+    let secret = listener.referer_file().map(secret_in).transpose()?;
+    let hash = secret.map(|secret| digest(&SHA256, secret.as_bytes()));
+    Ok(hash.map(|hash| format!("fencegate-{}-", hex(&hash.as_ref()[..4]))))
+}
+
+fn about(url: &Endpoint) -> String {
+    format!(
+        "Changes the lock-down of MinIO at {}. You can run it again at any time.\n\
+         It needs `mc alias set ALIAS URL` with an administrator's keys.",
+        url.address()
+    )
+}
+
+fn done(direction: Direction) -> &'static str {
+    match direction {
+        Direction::Close => "MinIO is locked down. See that it holds with fencegate verify.",
+        Direction::Open => "MinIO takes direct writes of the job again.",
+    }
+}

@@ -1,0 +1,138 @@
+# shellcheck shell=sh
+set -euf
+
+# deny POLICY SECRET_FILE ACCESS_KEY... < text of the policy
+# Gives the policy to the users of these keys, and then takes it from all others.
+deny() {
+    POLICY=$1
+    SECRET=$(tr -cd A-Za-z0-9 <"$2") || stop "run this as the owner of the gate's files"
+    TEXT=$(cat)
+    shift 2
+    WANTED=$(for KEY; do user_of "$KEY"; done)
+    printf '%s%s%s\n' "${TEXT%%@SECRET@*}" "$SECRET" "${TEXT#*@SECRET@}" | admin policy create "$POLICY" /dev/stdin
+    HOLDERS=$(users_with "$POLICY")
+    for NAME in $WANTED; do
+        has "$HOLDERS" "$NAME" || admin policy attach "$POLICY" --user "$NAME"
+        echo "$POLICY denies the direct writes of $NAME"
+    done
+    for NAME in $HOLDERS; do
+        has "$WANTED" "$NAME" || admin policy detach "$POLICY" --user "$NAME"
+    done
+}
+
+# remove_earlier KIND ACCESS_KEY PLACE...
+# Takes the denials of an earlier set-up for these places from the key's user, because they stop this gate too.
+# KIND is `all`, or `unconditional` for those of version 0.8 and before.
+remove_earlier() {
+    KIND=$1
+    NAME=$(user_of "$2")
+    shift 2
+    OWN=$(printf '%s\n' "$@")
+    INFO=$(ask user info "$NAME")
+    for POLICY in $(values policyName "$INFO" | tr , '\n' | grep -E '^fencegate-[0-9a-f]{8}-'); do
+        case $POLICY in "$PREFIX"*) continue ;; esac
+        TEXT=$(ask policy info "$POLICY")
+        case $KIND,$TEXT in unconditional,*aws:Referer*) continue ;; esac
+        PLACES=$(values Resource "$TEXT" | grep /) || continue
+        printf '%s\n' "$PLACES" | grep -qFx -- "$OWN" || continue
+        if printf '%s\n' "$PLACES" | grep -qvFx -- "$OWN"; then
+            stop "$POLICY also closes places that the file lacks. If they may open: mc admin policy detach $ALIAS $POLICY --user $NAME"
+        fi
+        admin policy detach "$POLICY" --user "$NAME"
+        HOLDERS=$(users_with "$POLICY")
+        [ "$HOLDERS" ] || remove "$POLICY"
+    done
+}
+
+# remove_all_but POLICY...
+# Removes the other policies of this file.
+remove_all_but() {
+    ALL=$(ask policy list)
+    for POLICY in $(values policy "$ALL" | grep "^$PREFIX"); do
+        has "$(printf '%s\n' "$@")" "$POLICY" || remove "$POLICY"
+    done
+}
+
+# Without the secret, the gate could not write with the job's keys.
+reload_gate() {
+    "${FENCEGATE:-fencegate}" reload -c "$1" || stop "the gate must run, and take $1"
+}
+
+# link JOBS_FILE GATES_FILE
+# From now on, the gate reads the job's key.
+link() {
+    ln -sf -- "$1" "$2" || stop "run this as the owner of the gate's folder"
+}
+
+# Removes a user that version 0.8 or before has made for the gate, and its copies of the job's policies.
+remove_copy() {
+    # The gate uses its new keys within three seconds.
+    sleep 3
+    admin user remove "$1"
+    ALL=$(ask policy list)
+    for COPY in $(values policy "$ALL" | grep -- "-$1\$"); do
+        remove "$COPY"
+    done
+    echo "Removed the user $1"
+}
+
+remove() {
+    HOLDERS=$(users_with "$1")
+    for HOLDER in $HOLDERS; do
+        admin policy detach "$1" --user "$HOLDER"
+    done
+    admin policy remove "$1"
+    echo "Removed the policy $1"
+}
+
+# An access key is the name of a user, or belongs to one.
+user_of() {
+    if mc admin user info "$ALIAS" "$1" >/dev/null 2>&1; then
+        echo "$1"
+    elif INFO=$(mc admin user svcacct info "$ALIAS" "$1" --json) && PARENT=$(values parentUser "$INFO") &&
+        mc admin user info "$ALIAS" "$PARENT" >/dev/null 2>&1; then
+        echo "$PARENT"
+    else
+        stop "MinIO has no user for the key $1. No policy binds root or a service account of root, so give the job a user"
+    fi
+}
+
+users_with() {
+    ENTITIES=$(ask policy entities --policy "$1")
+    values users "$ENTITIES"
+}
+
+# values KEY JSON
+# Prints each text that stands behind this key, alone or in a list.
+values() {
+    printf '%s\n' "$2" | grep -oE "\"$1\":(\"[^\"]*\"|\[(\"[^\"]*\",?)*\])" | grep -oE '"[^"]*"' | grep -vFx "\"$1\"" |
+        sed 's/"//g; s/\\u0026/\&/g; s/\\u003c/</g; s/\\u003e/>/g'
+}
+
+# has LINES LINE
+has() {
+    printf '%s\n' "$1" | grep -qFx -- "$2"
+}
+
+admin() {
+    ask "$@" >/dev/null
+}
+
+# ask NOUN VERB ARGUMENT...
+ask() {
+    COMMAND="$1 $2"
+    shift 2
+    # shellcheck disable=SC2086 # The command has two words.
+    SAID=$(mc admin $COMMAND "$ALIAS" "$@" --json 2>&1) || stop "mc admin $COMMAND $ALIAS $*: $(values message "$SAID" | tr '\n' ' ')
+The alias $ALIAS needs an administrator's keys. MinIO changes no policy of a disabled user, so enable or remove such a user"
+    printf '%s\n' "$SAID"
+}
+
+stop() {
+    echo "The script has stopped, and you can run it again: $1" >&2
+    exit 1
+}
+
+command -v mc >/dev/null || stop "it needs mc, the client of MinIO"
+admin policy list
+steps

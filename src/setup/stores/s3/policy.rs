@@ -1,0 +1,97 @@
+//! The policy that denies writes to the places of some rules.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::Product;
+
+/// Buckets and folders, as a policy names them.
+pub(super) struct Places(BTreeSet<String>);
+
+impl Places {
+    /// Each path is the `match.path` of a rule. A wildcard stands for each capture, so no fenced object is left out.
+    pub fn of<'p>(paths: impl IntoIterator<Item = &'p str>) -> Places {
+        let mut names = BTreeSet::new();
+        for path in paths {
+            let name = with_wildcards(path.trim_matches('/'));
+            // A change of the bucket can change each object. With a wildcard, this name would stand for all objects too.
+            names.extend(
+                name.split('/')
+                    .next()
+                    .filter(|bucket| !bucket.contains('*'))
+                    .map(arn),
+            );
+            names.insert(arn(&name));
+        }
+        Places(names)
+    }
+
+    /// Without the buckets themselves.
+    pub fn of_objects(&self) -> impl Iterator<Item = &str> {
+        self.0
+            .iter()
+            .map(String::as_str)
+            .filter(|name| name.contains('/'))
+    }
+
+    /// The policy for the job's user or role. With a secret, it lets the gate's writes pass. It allows nothing.
+    pub fn denial(&self, product: Product, secret: Option<&str>) -> Value {
+        let actions = WRITES
+            .split(' ')
+            .chain((product == Product::Minio).then_some("ForceDeleteBucket"));
+        let actions = Vec::from_iter(actions.map(|action| format!("s3:{action}")));
+        let mut statement = json!({ "Effect": "Deny", "Action": actions });
+        if let Some(secret) = secret {
+            statement["Condition"] = json!({ "StringNotEquals": { "aws:Referer": secret } });
+        }
+        statement["Resource"] = json!(self.0);
+        json!({ "Version": "2012-10-17", "Statement": [statement] })
+    }
+}
+
+fn arn(name: &str) -> String {
+    format!("arn:aws:s3:::{name}")
+}
+
+/// `{{` and `}}` are braces. A dollar sign could begin a variable of the policy, and `?` stands for any one character.
+fn with_wildcards(path: &str) -> String {
+    let mut name = String::new();
+    let mut signs = path.chars().peekable();
+    while let Some(sign) = signs.next() {
+        match sign {
+            '{' | '}' if signs.next_if_eq(&sign).is_some() => name.push(sign),
+            '{' => name.extend(signs.find(|sign| *sign == '}').map(|_| '*')),
+            '$' => name.push('?'),
+            other => name.push(other),
+        }
+    }
+    name
+}
+
+/// The pattern of a rule that has no path.
+pub(super) const ALL: &str = "/{bucket}/{*key}";
+const WRITES: &str = "PutObject DeleteObject DeleteObjectVersion AbortMultipartUpload PutObjectTagging DeleteObjectTagging \
+    PutBucketPolicy PutLifecycleConfiguration DeleteBucket";
+
+#[cfg(test)]
+mod tests {
+    use super::{Places, arn};
+
+    #[test]
+    fn the_places_cover_each_path_and_its_bucket() {
+        for (path, wanted) in [
+            ("/lake/{*key}", &["lake", "lake/*"][..]),
+            ("/lake", &["lake"]),
+            ("/lake/dt={day}/{*key}", &["lake", "lake/dt=*/*"]),
+            ("/{bucket}/raw/{*key}", &["*/raw/*"]),
+            ("/lake/{{a}}/${{b}}", &["lake", "lake/{a}/?{b}"]),
+        ] {
+            assert_eq!(
+                Places::of([path]).0,
+                wanted.iter().copied().map(arn).collect(),
+                "{path}"
+            );
+        }
+    }
+}
