@@ -10,6 +10,8 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
+      # A failed run may be half done. Raise this only if your job can be repeated.
+      backoffLimit: 0
       template:
         spec:
           serviceAccountName: nightly
@@ -32,7 +34,16 @@ spec:
           containers:
             - name: job
               image: registry.example/nightly:1
-              command: [/fencegate/fencegate, hold, --lock, "kubernetes:///nightly", --via, "STORE=http://fencegate:8080", --]
+              command:
+                - /fencegate/fencegate
+                - hold
+                # The run fails unless the gate has checked its writes, and they have arrived.
+                - --strict
+                - --lock=kubernetes:///nightly
+                # The job outlasts 25 s without the API server. After a crash, the next run waits for this time.
+                - --ttl=60s
+                - --via=STORE=http://fencegate:8080
+                - --
               # Your own command. It finds the store at $STORE.
               args: [/app/nightly]
               volumeMounts: [{ name: fencegate, mountPath: /fencegate, readOnly: true }]

@@ -13,7 +13,7 @@ import ssl
 import subprocess
 import sys
 import time
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import volumes
@@ -67,6 +67,14 @@ class Pod:
         with suppress(OSError):
             for child in Path(f"/proc/{self.process.pid}/task/{self.process.pid}/children").read_text().split():
                 os.kill(int(child), number)
+
+    @contextmanager
+    def without_api_server(self):
+        """The pod's packets to the API server are dropped. It still reaches Services."""
+        rule = ["to", HOST, "ipproto", "tcp", "dport", API_PORT, "blackhole"]
+        call(*self._enter(), "ip", "rule", "add", *rule)
+        yield
+        call(*self._enter(), "ip", "rule", "delete", *rule)
 
     def is_deleted(self):
         return self.is_gone or "deletionTimestamp" in self.object["metadata"]
@@ -143,7 +151,8 @@ class Pod:
         if image is None:
             raise Missing(container["image"])
         services = api("GET", f"/api/v1/namespaces/{self.namespace}/services")["items"]
-        hosts = [f"{one['spec']['clusterIP']} {one['metadata']['name']}\n" for one in services]
+        addresses = {one["metadata"]["name"]: one["spec"]["clusterIP"] for one in services}
+        hosts = [f"{address} {name} {name}.{self.namespace}.svc\n" for name, address in addresses.items()]
         (self.folder / "hosts").write_text("".join(hosts))
         mounts = [(str(source), target, True) for target, source in image.items()]
         mounts.append((str(self.folder / "hosts"), "/etc/hosts", True))

@@ -1,6 +1,8 @@
 """The files of packaging/kubernetes, with the chart's gate and their service accounts' own tokens."""
 
 import re
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import kubelet
 from cluster import api
@@ -29,6 +31,7 @@ while elector.poll() is None:
     time.sleep(0.3)
 sys.exit(1)
 """
+CRONJOB = REPOSITORY / "packaging/kubernetes/cronjob.yaml"
 ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount"
 
 
@@ -53,7 +56,7 @@ def the_cronjob_writes_under_its_lease_and_the_gate_confirms_the_number(namespac
     given = values(listener(), config={"locks": [lock | {"resource": "bucket/{bucket}"}]})
     namespace.helm("install", given=given)
     old = namespace.gates()
-    namespace.kubectl("apply", "--warnings-as-errors", "-f", REPOSITORY / "packaging/kubernetes/cronjob.yaml")
+    namespace.kubectl("apply", "--warnings-as-errors", "-f", CRONJOB)
     for run in (1, 2):
         namespace.kubectl("create", "job", f"run-{run}", "--from=cronjob/nightly")
         until("the run's end", lambda run=run: sum(bool(pod.ended) for pod in namespace.pods(None)) >= run)
@@ -63,6 +66,62 @@ def the_cronjob_writes_under_its_lease_and_the_gate_confirms_the_number(namespac
     assert [namespace.put(first), namespace.put(second + 10**6)] == [412, 403]
     namespace.helm("upgrade", given=given)
     assert namespace.gates() == old
+
+
+def start_job(namespace, name, script, without=None):
+    """Starts a run of the CronJob, which gets its own Lease. It leaves out the option `without`. Returns its pod."""
+    text = CRONJOB.read_text().replace("/app/nightly", "/app/job").replace("nightly", name)
+    kubelet.IMAGES[f"registry.example/{name}"] = {"/app/job": file(namespace, name, script)}
+    namespace.kubectl("apply", "-f", "-", text=re.sub(f" *- {without}=.*\n", "", text) if without else text)
+    namespace.kubectl("create", "job", name, f"--from=cronjob/{name}")
+    return until("the job's pod", lambda: [pod for pod in namespace.pods(None) if pod.name.startswith(name)])[0]
+
+
+def cut_before_a_renewal(namespace, pod, lease, seconds):
+    """That is the worst moment, because the least of the ttl is left."""
+
+    def next_renewal():
+        path = f"/apis/coordination.k8s.io/v1/namespaces/{namespace.name}/leases/{lease}"
+        last = api("GET", path)["spec"].get("renewTime")
+        until("a renewal", lambda: api("GET", path)["spec"].get("renewTime") != last)
+        return time.monotonic()
+
+    first, second = next_renewal(), next_renewal()
+    time.sleep((second - first) * 0.9)
+    with pod.without_api_server():
+        time.sleep(seconds)
+    if not pod.ended:
+        next_renewal()
+
+
+@test()
+def the_cronjob_outlasts_12_seconds_without_the_api_server_and_the_default_ttl_does_not(namespace):
+    namespace.helm("install", given=values())
+    namespace.gates()
+    work = 'while not os.path.exists("/fencegate/done"):\n    write()\n    time.sleep(1)\n'
+
+    def outcome(name, without):
+        path = f"/{namespace.name}-{name}/1"
+        pod = start_job(namespace, name, WRITE.format(path=path) + work, without)
+        until("the first write", lambda: WRITES[path])
+        cut_before_a_renewal(namespace, pod, name, 12)
+        (pod.volumes["fencegate"].folder / "done").touch()
+        until("the job's end", lambda: pod.ended)
+        return pod.exits[-1]
+
+    with ThreadPoolExecutor() as pool:
+        assert list(pool.map(outcome, ["patient", "hasty"], [None, "--ttl"])) == [0, 76]
+
+
+@test()
+def a_run_of_the_cronjob_that_skips_the_gate_fails_and_is_not_repeated(namespace):
+    namespace.helm("install", given=values())
+    namespace.gates()
+    pod = start_job(namespace, "idle", "#!/bin/sh\n")
+    until("the job's end", lambda: pod.ended)
+    assert pod.exits == [0, 76]
+    namespace.kubectl("wait", "--for=condition=Failed", "--timeout=60s", "job/idle")
+    assert namespace.pods(None) == [pod]
 
 
 @test()
