@@ -38,14 +38,14 @@ def objects(done):
     return [one for one in yaml.safe_load_all(done.stdout) if one]
 
 
-def certificates(name):
-    """A CA, and a pair from it for the name `gate`, as the data of a Secret."""
+def certificates(name, subjects="DNS:gate"):
+    """A CA, and a pair from it for these subjects, as the data of a Secret."""
     folder = SCRATCH / "certificates" / name
     folder.mkdir(parents=True)
     new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
     call(*new, "-subj", "/CN=ca", "-keyout", folder / "ca.key", "-out", folder / "ca.crt")
     signed = ["-CA", folder / "ca.crt", "-CAkey", folder / "ca.key", "-subj", "/CN=gate"]
-    signed += ["-addext", "subjectAltName=DNS:gate", "-addext", "basicConstraints=CA:FALSE"]
+    signed += ["-addext", f"subjectAltName={subjects}", "-addext", "basicConstraints=CA:FALSE"]
     call(*new, *signed, "-keyout", folder / "tls.key", "-out", folder / "tls.crt")
     return {key: (folder / key).read_text() for key in ("ca.crt", "tls.crt", "tls.key")}
 
@@ -102,8 +102,11 @@ class Namespace:
 
         return until(f"{count} new gates", settled)[0]
 
+    def address(self):
+        return api("GET", f"{self.core}/services/fencegate")["spec"]["clusterIP"]
+
     def connector(self, port=8080):
-        address = api("GET", f"{self.core}/services/fencegate")["spec"]["clusterIP"]
+        address = self.address()
         return lambda: http.client.HTTPConnection(address, port, timeout=PATIENCE)
 
     def put(self, token, path=None, port=8080):

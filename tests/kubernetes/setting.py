@@ -37,7 +37,8 @@ def test(quick=False):
 
 
 def program(name):
-    found = [*TARGET.glob(f"tmp/kubernetes-*/bin/{name}"), shutil.which(name)]
+    own = [*TARGET.glob(f"tmp/kubernetes-*/bin/{name}"), *TARGET.glob(f"tmp/minio-*/bin/{name}")]
+    found = [*own, shutil.which(name)]
     return found[0] and str(found[0])
 
 

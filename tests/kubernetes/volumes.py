@@ -40,7 +40,8 @@ def data(namespace, kind, name):
     if not found:
         raise Missing(f"{kind}/{name}")
     decode = base64.b64decode if kind == "secrets" else str.encode
-    return {key: decode(value) for key, value in found.get("data", {}).items()}
+    binary = {key: base64.b64decode(value) for key, value in found.get("binaryData", {}).items()}
+    return binary | {key: decode(value) for key, value in found.get("data", {}).items()}
 
 
 def field(pod, reference):

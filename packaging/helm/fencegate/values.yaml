@@ -30,6 +30,10 @@ config: {}
 #          resource: "bucket/{bucket}"
 #          token: { header: Fencing-Token }
 
+# The text of a file for a gate on a host, as `fencegate init` writes it: --set-file configFile=fence.yaml. The chart
+# replaces the host's addresses and paths, and its notes say how to copy the secrets. A key of `config` replaces that of the file.
+configFile: ""
+
 # The number of gates. If left out, 1 with a volume and 3 with etcd.
 replicas: null
 
@@ -44,6 +48,7 @@ volume:
   existingClaim: ""
 
 # Copies the marks from their earlier place, while `replicas` is 0: `claim: NAME`, or `store:` as in the configuration.
+# From a host: --set-file importMarks.export=FILE, with a file of `fencegate store export`.
 importMarks: {}
 
 admin:
@@ -56,6 +61,7 @@ admin:
 
 # Runs `fencegate check` in a pod before each upgrade. A wrong configuration or image then changes nothing.
 # Before a rollback, a pod checks that it doesn't both restart the gates and rename resources.
+# Before an install or upgrade, a pod looks in the image for the paths of the configuration that the chart doesn't mount.
 checkBeforeUpgrade: true
 
 # While no gate is ready, lets one upgrade both restart the gates and rename resources. If they ran 0.6.0 or older, old tokens then pass.

@@ -61,3 +61,29 @@ labels:
   {{- end -}}
 {{- end -}}
 {{- end -}}
+
+{{- define "fencegate.filesSecret" -}}
+{{- include "fencegate.name" . }}-files
+{{- end -}}
+
+{{/* The host names of the Service, as JSON. The first ones work in all namespaces. */}}
+{{- define "fencegate.serviceNames" -}}
+{{- $name := include "fencegate.name" . }}{{ $inNamespace := print $name "." .Release.Namespace -}}
+{{- list (print $inNamespace ".svc") (print $inNamespace ".svc.cluster.local") $inNamespace $name | toJson -}}
+{{- end -}}
+
+{{/* Takes a listener and the root. Gives the first name of the Service that the listener takes, or nothing. */}}
+{{- define "fencegate.serviceNameFor" -}}
+{{- $s3 := (first .).s3 }}{{ $domains := list -}}
+{{- range include "fencegate.words" ($s3).domains | fromJsonArray -}}
+  {{- $domains = append $domains (regexReplaceAll `\.?(:\d+)?$` (lower .) "") -}}
+{{- end -}}
+{{- range include "fencegate.serviceNames" (last .) | fromJsonArray -}}
+  {{- if or (kindIs "invalid" $s3) (has . $domains) }}{{ . }}{{ break }}{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* Takes a list, a single value or nothing, as the gate does. Gives a list of texts as JSON. */}}
+{{- define "fencegate.words" -}}
+{{- toStrings (. | default list) | toJson -}}
+{{- end -}}

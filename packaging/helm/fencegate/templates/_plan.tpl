@@ -6,6 +6,8 @@ Reads the values, and gives as JSON what the other templates need:
   claim      the PersistentVolumeClaim of the marks, without etcd
   record     the data of the ConfigMap that says where the marks are, and `recordKey`, the key with their kind
   replicas, ports, adminPort, grace, secrets
+  files      for each key of the Secret with the files of configFile, the file's path on its host
+  paths      all files and programs that the configuration names
   leases     the namespaces whose Leases the gate reads
   restart    a hash of all in the configuration that the running gate doesn't take
 */}}
@@ -14,8 +16,9 @@ Reads the values, and gives as JSON what the other templates need:
 {{- range $key, $value := deepCopy (.Values.config | default dict) -}}
   {{- if not (or (hasPrefix "x-" $key) (kindIs "invalid" $value)) }}{{ $_ := set $config $key $value }}{{ end -}}
 {{- end -}}
-{{- $plan := dict "config" $config "secrets" list "leases" list -}}
+{{- $plan := dict "config" $config "secrets" list "leases" list "files" dict "paths" list -}}
 {{- include "fencegate.inspect" (list $plan "config" $config) -}}
+{{- if .Values.configFile }}{{ include "fencegate.file" (list $plan .) }}{{ end -}}
 {{- include "fencegate.inspect" (list $plan "importMarks" .Values.importMarks) -}}
 {{- if not $config.listeners -}}
   {{- $_ := set $config "listeners" (include "fencegate.noListeners" . | fromYamlArray) -}}
@@ -45,7 +48,11 @@ Reads the values, and gives as JSON what the other templates need:
   unmatched: { reads: deny, writes: deny }
 {{- end -}}
 
-{{/* Walks through a value. Collects the Secrets that it names, and refuses secrets and what Helm may have misread. */}}
+{{- define "fencegate.hintForInit" -}}
+. A file of `fencegate init` needs no change if you give it with --set-file configFile=FILE: see "From `init` to the chart" in docs/kubernetes.md
+{{- end -}}
+
+{{/* Walks through a value. Collects the Secrets and paths that it names, and refuses secrets and what Helm may have misread. */}}
 {{- define "fencegate.inspect" -}}
 {{- $plan := index . 0 }}{{ $path := index . 1 }}{{ $value := index . 2 -}}
 {{- if kindIs "map" $value -}}
@@ -55,6 +62,9 @@ Reads the values, and gives as JSON what the other templates need:
 {{- else if kindIs "string" $value -}}
   {{- if and (hasSuffix "_file" $path) (regexMatch "^/secrets/[^/]+/[^/]+$" $value) -}}
     {{- $_ := set $plan "secrets" (append $plan.secrets (base (dir $value)) | uniq | sortAlpha) -}}
+  {{- end -}}
+  {{- if or (include "fencegate.namesFile" $path) (hasSuffix ".credential_process[0]" $path) -}}
+    {{- $_ := set $plan "paths" (append $plan.paths $value | uniq) -}}
   {{- end -}}
   {{- $literal := regexReplaceAll `\$\{\w+\}` $value "" -}}
   {{- $isAddress := regexMatch `\.(url|endpoints(\[\d+\])?)$` $path -}}
@@ -82,7 +92,7 @@ accident: not after `helm rollback`, and not with tools that skip the checks of 
 {{- $etcd := eq $kind "etcd" -}}
 {{- $replicas := ternary (ternary 3 1 $etcd) (int $values.replicas) (kindIs "invalid" $values.replicas) -}}
 {{- if $store.path -}}
-  {{- fail "config.store.path: the chart sets the folder of the marks. Remove this key. For a volume of your own, set volume.existingClaim" -}}
+  {{- fail (print "config.store.path: the chart sets the folder of the marks. Remove this key. For a volume of your own, set volume.existingClaim" (include "fencegate.hintForInit" .)) -}}
 {{- else if $etcd -}}
   {{- if not $store.endpoints -}}
     {{- fail "config.store.endpoints is missing. List the URLs of etcd's members" -}}
@@ -126,7 +136,9 @@ accident: not after `helm rollback`, and not with tools that skip the checks of 
 {{- $plan := first . }}{{ $values := (last .).Values -}}
 {{- $admin := $plan.config.admin | default dict -}}
 {{- if $admin.token_file -}}
-  {{- fail "config.admin.token_file: the chart sets this file. Remove the key. For a token of your own, set admin.existingSecret" -}}
+  {{- fail (print "config.admin.token_file: the chart sets this file. Remove the key. For a token of your own, set admin.existingSecret" (include "fencegate.hintForInit" .)) -}}
+{{- else if eq (toString $admin.open_reads) "true" -}}
+  {{- fail (print "config.admin.open_reads needs a loopback address, but the probes come from outside the pod. Remove this key" (include "fencegate.hintForInit" .)) -}}
 {{- end -}}
 {{- if and ($admin.tls).client_ca_file (not $values.admin.healthOptions) -}}
   {{- fail "config.admin.tls.client_ca_file: the probes need a client certificate too. Set admin.healthOptions to the options --cert-file, --key-file, --ca-file and --server-name, or remove this key: the token protects the admin address" -}}

@@ -2,6 +2,7 @@
 {{- $pod := include "fencegate.pod" (list $plan .) -}}
 {{- $hash := include "fencegate.pod.hash" (list $plan .) -}}
 {{- include "fencegate.checkUpgrade" (list $plan . $hash) -}}
+{{- include "fencegate.file.checkCluster" (list $plan .) -}}
 apiVersion: v1
 kind: ConfigMap
 metadata:
