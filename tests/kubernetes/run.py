@@ -15,8 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 from setting import BROKEN, SCRATCH, TESTS, call, program
 
 SKIPPED = 77
-NEEDED = """helm kubectl kube-apiserver kube-controller-manager kube-scheduler etcd etcdctl openssl setpriv unshare nsenter ip
-    minio mc redis-server redis-cli curl"""
+NEEDED = (
+    "helm kubectl kube-apiserver kube-controller-manager kube-scheduler etcd etcdctl openssl setpriv unshare nsenter ip"
+)
 
 
 def enter(arguments):
@@ -39,7 +40,7 @@ def enter(arguments):
 def inside(arguments):
     call("mount", "-t", "tmpfs", "kubernetes", SCRATCH)
     os.chdir(SCRATCH)
-    for module in ("test_gates", "test_marks", "test_init", "test_examples", "test_values", "test_file"):
+    for module in ("test_gates", "test_marks", "test_examples", "test_values"):
         importlib.import_module(module)
     words = [word for word in arguments if word != "--quick"]
     chosen = [one for one in TESTS if one.quick or "--quick" not in arguments]

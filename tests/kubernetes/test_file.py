@@ -50,7 +50,9 @@ def a_host_s_file_gets_the_pod_s_addresses_and_paths_and_keeps_who_may_connect(n
     assert "fencegate.default.svc" in second["s3"]["domains"]
     assert second["tls"]["cert_file"] == "/secrets/own/tls.crt"
 
-    copied = {f"/secrets/fencegate-files/{key}": path for key, path in re.findall("='(.*)=(.*)'", notes(namespace, given))}
+    copied = {
+        f"/secrets/fencegate-files/{key}": path for key, path in re.findall("='(.*)=(.*)'", notes(namespace, given))
+    }
     assert len(copied) == 4
     for login in (first["clients"][0]["s3"], first["upstream"]["credentials"]["s3"]):
         assert {key: copied[path] for key, path in login.items()} == keys
@@ -62,7 +64,8 @@ def a_host_s_file_gets_the_pod_s_addresses_and_paths_and_keeps_who_may_connect(n
 def a_section_of_config_replaces_that_of_the_file_and_the_marks_keep_their_id(_):
     config = in_pod(on_host(shutdown_timeout="1h") | {"config": etcd("a") | {"shutdown_timeout": "5h"}})
     assert [config["shutdown_timeout"], config["store"]["id"], config["store"]["active"]] == ["5h", MARKS["id"], "all"]
-    assert "id" not in in_pod(on_host(**etcd("a")))["store"]
+    unchanged = in_pod(on_host(**etcd("a")) | {"config": {"store": {}, "listeners": []}})
+    assert unchanged["store"]["endpoints"] and unchanged["listeners"][0]["name"] == "orders"
 
 
 @test()

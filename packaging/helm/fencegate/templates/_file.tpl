@@ -11,7 +11,7 @@ files. It never changes who may connect. Takes the plan and the root.
 {{- $whole := include "fencegate.file.parse" $root.Values.configFile | fromJson -}}
 {{- $file := dict -}}
 {{- range $key, $value := $whole -}}
-  {{- $isReplaced := and (ne $key "listeners") (hasKey $own $key) (not (kindIs "invalid" (get $own $key))) -}}
+  {{- $isReplaced := or (get $own $key) (kindIs "bool" (get $own $key)) -}}
   {{- if not (or $isReplaced (hasPrefix "x-" $key) (kindIs "invalid" $value)) }}{{ $_ := set $file $key $value }}{{ end -}}
 {{- end -}}
 {{- range $section, $keys := dict "store" (list "path") "admin" (list "bind" "token_file" "open_reads") "log" (list "file") -}}
