@@ -4,7 +4,6 @@ import itertools
 import json
 import os
 import re
-import shutil
 import ssl
 import threading
 from contextlib import ExitStack, contextmanager
@@ -13,10 +12,23 @@ from signal import SIGTERM
 
 import yaml
 from harness import is_healthy, listens, start_server
-from setting import CHART, FENCEGATE, HOST, PATIENCE, PODS, REPOSITORY, SCRATCH, background, call, program
+from setting import (
+    CHART,
+    FENCEGATE,
+    HOST,
+    PATIENCE,
+    PODS,
+    REPOSITORY,
+    SCRATCH,
+    background,
+    call,
+    program,
+)
 
 JOBS = f"{PODS}.0/24"
 LOGINS = {"AWS_ACCESS_KEY_ID": "job", "AWS_SECRET_ACCESS_KEY": "secret-for-s3", "REDISCLI_AUTH": "secret-for-redis"}
+STORES = ["minio", "mc", "redis-server", "redis-cli", "curl"]
+# The sandbox has its own network, so these are free.
 _ports = itertools.count(7000)
 _turn = threading.Lock()
 
@@ -32,15 +44,13 @@ def secret_command(printed):
     return re.search(r"kubectl -n \S+ create secret .*?-f -", printed, re.DOTALL)[0]
 
 
-def free_ports(count):
-    return [next(_ports) for _ in range(count)]
-
-
 class Host(ExitStack):
     """Its servers end with the `with` block. Its folder has a space in its name."""
 
     def __init__(self, namespace):
         super().__init__()
+        missing = [name for name in STORES if not program(name)]
+        assert not missing, f"these programs are missing: {', '.join(missing)}. Run .ci/setup"
         namespace.create()
         self.folder = SCRATCH / "hosts" / namespace.name / "the gate"
         self.file = self.folder / "fence.yaml"
@@ -84,29 +94,37 @@ class Host(ExitStack):
 
     def start_redis(self):
         """Returns its port."""
-        (port,) = free_ports(1)
-        command = [shutil.which("redis-server"), "--bind", HOST, "--port", port, "--save", ""]
+        port = next(_ports)
+        command = [program("redis-server"), "--bind", HOST, "--port", port, "--save", ""]
         command += ["--requirepass", LOGINS["REDISCLI_AUTH"]]
         start_server(self, command, self.servers / "redis.log", lambda: listens(port, HOST), PATIENCE)
         return port
 
     def start_minio(self, *buckets):
         """Returns its URL. For `mc`, it is `store`."""
-        port, console = free_ports(2)
+        port, console = next(_ports), next(_ports)
         url = f"http://{HOST}:{port}"
-        command = [program("minio"), "server", "data", f"--address={HOST}:{port}", f"--console-address={HOST}:{console}"]
+        command = [
+            program("minio"),
+            "server",
+            "data",
+            f"--address={HOST}:{port}",
+            f"--console-address={HOST}:{console}",
+        ]
         own = {"HOME": str(self.servers), "MINIO_UPDATE": "off", "MINIO_BROWSER": "off", "PATH": os.environ["PATH"]}
         own |= {"MINIO_ROOT_USER": "admin", "MINIO_ROOT_PASSWORD": "for-the-admin"}
         log = self.servers / "minio.log"
         start_server(self, command, log, lambda: is_healthy(f"{url}/minio/health/cluster"), PATIENCE, env=own)
         self.env["MC_HOST_store"] = f"http://admin:for-the-admin@{HOST}:{port}"
-        self.run("mc admin user add store job $AWS_SECRET_ACCESS_KEY; mc admin policy attach store readwrite --user job")
+        self.run(
+            "mc admin user add store job $AWS_SECRET_ACCESS_KEY; mc admin policy attach store readwrite --user job"
+        )
         self.run("mc mb " + " ".join(f"store/{bucket}" for bucket in buckets))
         return url
 
     def start_sts(self, minio, certificates):
         """Gives temporary keys of MinIO for any web identity. Returns its URL, and the list of the tokens that it gets."""
-        (port,), tokens = free_ports(1), []
+        port, tokens = next(_ports), []
         ask = 'curl -sSf --aws-sigv4 aws:amz:us-east-1:sts -u "job:$AWS_SECRET_ACCESS_KEY" -d Action=AssumeRole'
         keys = self.run(f"{ask} -d Version=2011-06-15 -d DurationSeconds=3600 {minio}/").stdout
         answer = keys.replace("AssumeRole", "AssumeRoleWithWebIdentity").encode()

@@ -40,7 +40,7 @@ def enter(arguments):
 def inside(arguments):
     call("mount", "-t", "tmpfs", "kubernetes", SCRATCH)
     os.chdir(SCRATCH)
-    for module in ("test_gates", "test_marks", "test_examples", "test_values"):
+    for module in ("test_gates", "test_marks", "test_init", "test_examples", "test_values", "test_file"):
         importlib.import_module(module)
     words = [word for word in arguments if word != "--quick"]
     chosen = [one for one in TESTS if one.quick or "--quick" not in arguments]

@@ -47,7 +47,11 @@ def run_job(host, namespace):
 
 
 def assert_no_secret_in_the_open(host, namespace):
-    secrets = [LOGINS["AWS_SECRET_ACCESS_KEY"], LOGINS["REDISCLI_AUTH"], (host.folder / "fence.admin-token").read_text()]
+    secrets = [
+        LOGINS["AWS_SECRET_ACCESS_KEY"],
+        LOGINS["REDISCLI_AUTH"],
+        (host.folder / "fence.admin-token").read_text(),
+    ]
     shown = json.dumps(api("GET", f"{namespace.core}/configmaps")) + host.run("helm get all fencegate").stdout
     assert not [secret for secret in secrets if secret.strip() in shown]
     files = api("GET", f"{namespace.core}/secrets/fencegate-files")
