@@ -14,6 +14,7 @@ use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use self::find::Found;
+pub(super) use self::find::process_of;
 use super::failed::Failed;
 use super::text::plain;
 use crate::base::Secret;
@@ -56,7 +57,7 @@ pub(super) struct AdminOptions {
 impl AdminOptions {
     /// As with `-c FILE` alone, but only if a gate is seen to have started with this file.
     pub(super) fn of_started(path: &std::path::Path) -> Option<AdminOptions> {
-        find::has_started(path).then(|| AdminOptions {
+        process_of(path).map(|_| AdminOptions {
             config: Some(path.to_owned()),
             ..AdminOptions::default()
         })

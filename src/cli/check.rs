@@ -1,11 +1,14 @@
 //! `fencegate check`: checks a configuration and prints its problems and warnings. It reads the configuration
 //! and the files that this names, and connects to nothing.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::Configured;
 use super::failed::{Failed, print};
+use super::gate_user::Unreadable;
 use super::text::counted;
+use crate::base::encoding::text_of;
+use crate::gate::Config;
 use crate::server;
 
 /// The arguments of `fencegate check`.
@@ -33,9 +36,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
             path.display()
         );
     }
+    let verdict = verdict(path, &config, arguments.against.as_deref().unwrap_or(path))?;
     let rules = config.listeners.iter().map(|listener| listener.rules).sum();
     print(&format!(
-        "{}: ok ({}, {})",
+        "{}: {verdict} ({}, {})",
         path.display(),
         counted(config.listeners.len(), "listener"),
         counted(rules, "rule")
@@ -55,4 +59,24 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         }
     }
     Ok(())
+}
+
+/// Root has loaded the configuration, which doesn't show that the gate of the file `in_use` can.
+fn verdict(path: &Path, config: &Config, in_use: &Path) -> Result<String, Failed> {
+    // A pipe can't be read a second time.
+    let text = path.is_file().then(|| text_of(&std::fs::read(path).ok()?));
+    let unreadable = text
+        .flatten()
+        .and_then(|text| Unreadable::find(path, &text, config, in_use));
+    match unreadable {
+        None => Ok("ok".into()),
+        Some(unreadable) if unreadable.is_certain => Err(Failed::wrong(unreadable.to_string())),
+        Some(unreadable) => {
+            eprintln!("{unreadable}");
+            Ok(format!(
+                "valid for root, but not for the user {}",
+                unreadable.user
+            ))
+        }
+    }
 }

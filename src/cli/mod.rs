@@ -9,6 +9,7 @@ pub mod demo;
 mod explain;
 mod failed;
 mod fences;
+mod gate_user;
 mod generate;
 mod guard;
 mod health;

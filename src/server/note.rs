@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{MemfdFlags, memfd_create};
 use serde::{Deserialize, Serialize};
@@ -30,6 +30,9 @@ pub(crate) struct Note {
     /// Whether the process belongs to another user than the reader.
     #[serde(skip)]
     pub(crate) is_of_another_user: bool,
+    /// The gate's folder in `/proc`.
+    #[serde(skip)]
+    pub(crate) process: PathBuf,
 }
 
 impl Note {
@@ -43,6 +46,7 @@ impl Note {
             has_tls: admin.tls.is_some(),
             token: admin.token.as_ref().map(|token| token.reveal().to_owned()),
             is_of_another_user: false,
+            process: PathBuf::new(),
         };
         let mut memory = File::from(memfd_create(NAME, MemfdFlags::CLOEXEC)?);
         memory.write_all(&serde_json::to_vec(&note)?)?;
@@ -74,6 +78,7 @@ impl Note {
         let note = serde_json::from_reader(io::BufReader::new(memory.take(BYTES_MAX))).ok()?;
         Some(Note {
             is_of_another_user: owner != rustix::process::geteuid().as_raw(),
+            process: process.to_owned(),
             ..note
         })
     }

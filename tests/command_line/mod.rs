@@ -13,6 +13,7 @@ mod demo;
 mod documents;
 pub mod embed;
 mod examples;
+mod gate_user;
 mod history;
 mod install;
 mod kubernetes;

@@ -2,7 +2,7 @@
 //! there is no [`Note`] of such a gate, or if there are several.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::base::Secret;
 use crate::cli::failed::Failed;
@@ -45,8 +45,9 @@ pub(super) fn gate_of(file: &Path, has_own_token: bool) -> Result<Found, Failed>
     })
 }
 
-pub(super) fn has_started(file: &Path) -> bool {
-    !started_with(file, &Note::all()).is_empty()
+/// The folder in `/proc` of a gate that was started with this file.
+pub(in crate::cli) fn process_of(file: &Path) -> Option<PathBuf> {
+    Some(started_with(file, &Note::all()).first()?.process.clone())
 }
 
 /// The gate at the default admin address. Its own user and root get its token from its note.

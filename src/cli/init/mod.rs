@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
 
-use self::file::NewFiles;
+use self::file::{NewFiles, SecretAccess};
 pub(super) use self::migration::migrate;
 use super::failed::{Failed, print};
 use super::store::id;
@@ -96,8 +96,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         .transpose()?;
     draft.marks_id = marks_id.as_ref().map(ToString::to_string);
     let mut files = NewFiles::default();
+    let access = before.as_ref().map_or(SecretAccess::Own, |before| {
+        file::secret_access(output, &before.config)
+    });
     for (path, secret) in &draft.secrets {
-        files.add(Path::new(path), &format!("{secret}\n"), 0o600)?;
+        files.add_secret(Path::new(path), secret, &access)?;
     }
     let changed = before
         .as_ref()
@@ -109,6 +112,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let (config, mut warnings) = checked(output, &text)?;
     if let Some(before) = &before {
         adding::refuse_shared_names(&before.config, &config)?;
+        file::refuse_unreadable(output, &text, &config)?;
         warnings.retain(|new| before.warnings.iter().all(|old| old.message != new.message));
     }
     runtime.block_on(trial::run(&draft, &text))?;

@@ -1,0 +1,174 @@
+//! The user that a configuration's gate runs as. Root can read every file, so it learns only as that user whether the gate
+//! could start.
+
+mod accounts;
+
+use std::fmt;
+use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use rustix::process::{Gid, Uid, geteuid};
+use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+
+use self::accounts::Account;
+use super::admin_client::process_of;
+use crate::config::{Problem, Store};
+use crate::gate::Config;
+use crate::protocols;
+
+/// A gate's user other than root.
+pub(super) struct GateUser {
+    pub uid: u32,
+    gid: u32,
+    groups: Vec<u32>,
+}
+
+impl GateUser {
+    /// The user of this process, with its real groups. `None` if it may read all files.
+    ///
+    /// Any user can start a process that looks like a gate. So the result must never decide who gets a secret.
+    fn of_process(process: &Path) -> Option<GateUser> {
+        let status = fs::read_to_string(process.join("status")).ok()?;
+        let field = |name| status.lines().find_map(|line| line.strip_prefix(name));
+        let ids = |name| -> Option<Vec<u32>> {
+            field(name)?
+                .split_whitespace()
+                .map(|id| id.parse().ok())
+                .collect()
+        };
+        let capabilities = u64::from_str_radix(field("CapEff:")?.trim(), 16).ok()?;
+        // The last id counts for files.
+        let user = GateUser {
+            uid: ids("Uid:")?.pop()?,
+            gid: ids("Gid:")?.pop()?,
+            groups: ids("Groups:")?,
+        };
+        (user.uid != ROOT && capabilities & READS_ALL_FILES == 0).then_some(user)
+    }
+
+    /// The owner of the marks' folder, or else the user of the packaged service if `path` is its configuration.
+    /// A service manager can give it further groups.
+    pub(super) fn of_files(path: &Path, config: &Config) -> Option<GateUser> {
+        let marks = match &config.store {
+            Store::File { path } => fs::metadata(path).ok(),
+            Store::Etcd(_) | Store::Memory => None,
+        };
+        let Some(marks) = marks.filter(|marks| marks.uid() != ROOT) else {
+            let account = is_packaged(path).then(|| Account::named(PACKAGED_USER));
+            return account.flatten().map(GateUser::from);
+        };
+        // The user of a container has no account.
+        let without_account = GateUser {
+            uid: marks.uid(),
+            gid: marks.gid(),
+            groups: Vec::new(),
+        };
+        Some(Account::with_uid(marks.uid()).map_or(without_account, GateUser::from))
+    }
+
+    /// `None` if this process can't try it.
+    pub(super) fn can_read(&self, path: &Path) -> Option<bool> {
+        self.attempt(|| File::open(path).is_ok())
+    }
+
+    /// Runs `step` on a thread with this user's rights. `None` unless this process is root's.
+    fn attempt<T: Send>(&self, step: impl FnOnce() -> T + Send) -> Option<T> {
+        let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
+        let groups: Vec<_> = self.groups.iter().copied().map(Gid::from_raw).collect();
+        let as_user = || {
+            // The user comes last, because only root may change the groups.
+            set_thread_groups(&groups).ok()?;
+            set_thread_res_gid(gid, gid, gid).ok()?;
+            set_thread_res_uid(uid, uid, uid).ok()?;
+            Some(step())
+        };
+        let on_thread = || std::thread::scope(|scope| scope.spawn(as_user).join().ok().flatten());
+        geteuid().is_root().then(on_thread).flatten()
+    }
+}
+
+impl From<Account> for GateUser {
+    fn from(account: Account) -> GateUser {
+        GateUser {
+            uid: account.uid,
+            gid: account.gid,
+            groups: account.groups(),
+        }
+    }
+}
+
+impl fmt::Display for GateUser {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match Account::with_uid(self.uid) {
+            Some(account) => f.write_str(&account.name.to_string_lossy()),
+            None => write!(f, "{}", self.uid),
+        }
+    }
+}
+
+/// A configuration that root can load, and the gate's user can't.
+pub(super) struct Unreadable {
+    pub user: GateUser,
+    /// A gate runs with these rights. Otherwise the user is inferred, and may have further groups.
+    pub is_certain: bool,
+    problems: Vec<Problem>,
+}
+
+impl Unreadable {
+    /// Loads `text` as the gate's user. Root has read it from `path` as `config`, and the gate has the file `in_use`.
+    pub(super) fn find(path: &Path, text: &str, config: &Config, in_use: &Path) -> Option<Unreadable> {
+        let process = geteuid().is_root().then(|| process_of(in_use))?;
+        let is_certain = process.is_some();
+        let user = match process {
+            Some(process) => GateUser::of_process(&process),
+            None => GateUser::of_files(in_use, config),
+        }?;
+        let file = path.display().to_string();
+        // Any other file may be a draft, which gets its owner when it is installed.
+        let is_installed = path == in_use && (is_certain || is_packaged(path));
+        let problems = user.attempt(|| {
+            if is_installed && let Err(error) = File::open(path) {
+                let message = format!("the configuration can't be read: {error}");
+                return Some(vec![Problem {
+                    file,
+                    at: None,
+                    message,
+                }]);
+            }
+            let loaded = protocols::parse(&file, text, &|name| std::env::var(name).ok());
+            loaded.err().map(|problems| problems.0)
+        })??;
+        Some(Unreadable {
+            user,
+            is_certain,
+            problems,
+        })
+    }
+}
+
+impl fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for problem in &self.problems {
+            writeln!(f, "{problem}")?;
+        }
+        let user = &self.user;
+        write!(
+            f,
+            "A gate doesn't start as its user {user}. Let that user read these files, as with `chown {user} FILE`, \
+             and enter their folders"
+        )
+    }
+}
+
+/// Whether this is the configuration of `packaging/fencegate.service`.
+pub(super) fn is_packaged(path: &Path) -> bool {
+    let packaged = fs::canonicalize(PACKAGED_FILE);
+    packaged.is_ok_and(|packaged| path.canonicalize().is_ok_and(|path| path == packaged))
+}
+
+pub(super) const ROOT: u32 = 0;
+const PACKAGED_FILE: &str = "/etc/fencegate/fencegate.yaml";
+const PACKAGED_USER: &std::ffi::CStr = c"fencegate";
+/// `CAP_DAC_OVERRIDE` and `CAP_DAC_READ_SEARCH`.
+const READS_ALL_FILES: u64 = 0b110;

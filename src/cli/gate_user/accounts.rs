@@ -1,0 +1,55 @@
+//! Looks users up in the accounts of this machine.
+
+use std::ffi::{CStr, CString, c_char, c_int};
+use std::mem::MaybeUninit;
+
+pub(super) struct Account {
+    pub name: CString,
+    pub uid: u32,
+    pub gid: u32,
+}
+
+impl Account {
+    pub(super) fn named(name: &CStr) -> Option<Account> {
+        // SAFETY: the name ends with a zero, and `look_up` gives valid places.
+        look_up(|entry, room, found| unsafe {
+            libc::getpwnam_r(name.as_ptr(), entry, room.as_mut_ptr(), room.len(), found)
+        })
+    }
+
+    pub(super) fn with_uid(uid: u32) -> Option<Account> {
+        // SAFETY: `look_up` gives valid places.
+        look_up(|entry, room, found| unsafe {
+            libc::getpwuid_r(uid, entry, room.as_mut_ptr(), room.len(), found)
+        })
+    }
+
+    pub(super) fn groups(&self) -> Vec<u32> {
+        let mut groups = vec![self.gid; usize::from(GROUPS_MAX)];
+        let mut count = c_int::from(GROUPS_MAX);
+        // SAFETY: the name ends with a zero, and the call writes at most `count` groups.
+        unsafe { libc::getgrouplist(self.name.as_ptr(), self.gid, groups.as_mut_ptr(), &raw mut count) };
+        groups.truncate(usize::try_from(count).unwrap_or_default());
+        groups
+    }
+}
+
+/// `call` is `getpwnam_r` or `getpwuid_r`.
+fn look_up(
+    call: impl FnOnce(*mut libc::passwd, &mut [c_char], *mut *mut libc::passwd) -> c_int,
+) -> Option<Account> {
+    let mut room = vec![0; 16 * 1024];
+    let mut entry = MaybeUninit::uninit();
+    let mut found = std::ptr::null_mut();
+    call(entry.as_mut_ptr(), &mut room, &raw mut found);
+    // SAFETY: if the call has set `found`, that points to `entry`.
+    let entry = unsafe { found.as_ref() }?;
+    Some(Account {
+        // SAFETY: the name lies in `room`, and ends with a zero.
+        name: unsafe { CStr::from_ptr(entry.pw_name) }.to_owned(),
+        uid: entry.pw_uid,
+        gid: entry.pw_gid,
+    })
+}
+
+const GROUPS_MAX: u16 = 4096;
