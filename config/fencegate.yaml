@@ -173,7 +173,8 @@ listeners:
     #errors: problem
 
     # strict refuses paths with empty segments (//) or %2F. lenient accepts them in parts of the path that no resource
-    # is named after.
+    # is named after. If no rule has a path or a host, and the listener has neither s3 nor upstream.credentials, lenient
+    # accepts every path.
     #paths: strict
 
     # The methods that only read. Every other method is a write.

@@ -6,7 +6,6 @@
 
 use super::claims::deny;
 use super::host::Host;
-use super::path;
 use super::path_from::{PathFrom, read_query};
 use super::request::{Asked, Request, split_target};
 use super::{Rule, RuleSet};
@@ -147,8 +146,11 @@ impl RuleSet {
             return Ok(None);
         };
         let (path, query) = split_target(target);
-        path::read(path, self.paths, &mut scratch.destination)
-            .map_err(|_| ambiguous("the Destination's path can be read in two ways"))?;
+        // In a field, two slashes begin the name of another host.
+        let names_host = path.starts_with("//") || path.starts_with("/\\");
+        if names_host || self.read_path(path, &mut scratch.destination).is_err() {
+            return Err(ambiguous("the Destination's path can be read in two ways"));
+        }
         Ok(Some(Asked { query, ..*asked }))
     }
 

@@ -115,7 +115,7 @@ impl RuleSet {
             self.meet_no_rule(write, claims);
             return Ok(None);
         }
-        if let Err(detail) = path::read(path, self.paths, &mut scratch.segments) {
+        if let Err(detail) = self.read_path(path, &mut scratch.segments) {
             self.check_ambiguous(&asked, &special, path, detail)?;
             self.meet_no_rule(write, claims);
             return Ok(None);
@@ -187,7 +187,7 @@ impl RuleSet {
     /// How each rule and a request fit together, in order; empty if the path is ambiguous. For explanations.
     pub fn trace(&self, request: &Request<'_>, scratch: &mut Scratch) -> Vec<(&Rule, Tried)> {
         let (path, asked) = self.ask(request, &SpecialFields::default());
-        if path::read(path, self.paths, &mut scratch.segments).is_err() {
+        if self.read_path(path, &mut scratch.segments).is_err() {
             return Vec::new();
         }
         let segments = &scratch.segments;

@@ -4,6 +4,7 @@
 //! could have two names, and so two fences. Two resources with the same name share a fence, which refuses too
 //! many writes, never too few. [`Template`] makes that unlikely, but can't exclude it.
 
+mod any_path;
 mod claims;
 mod condition;
 mod demands;

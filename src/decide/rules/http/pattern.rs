@@ -82,6 +82,11 @@ impl Pattern {
         }
     }
 
+    /// Whether this is [`Pattern::any`].
+    pub(super) fn is_any(&self) -> bool {
+        self.takes_rest && self.segments.is_empty()
+    }
+
     /// The pattern as written.
     #[must_use]
     pub fn as_str(&self) -> &str {

@@ -1,6 +1,7 @@
 //! Whole requests are judged by rules: which requests are fenced, and under which names; which pass; which
 //! are refused.
 
+mod any_path;
 mod conditions;
 mod lenient;
 mod places;

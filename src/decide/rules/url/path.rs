@@ -32,7 +32,7 @@ use smallvec::SmallVec;
 pub enum Paths {
     /// Only paths that every backend reads in the same way.
     Strict,
-    /// Also paths with empty segments or encoded slashes, if no rule looks at these.
+    /// Also paths with empty segments or encoded slashes, if no rule looks at these. All paths, if no rule has one.
     Lenient,
 }
 
@@ -85,6 +85,16 @@ impl Segments {
     /// The segments from `index` to the end of a path without a tail, with the slashes between them.
     pub(crate) fn from(&self, index: usize) -> &str {
         &self.text[self.firm[index].start..self.firm[self.firm.len() - 1].end]
+    }
+
+    /// Takes a path of which nothing is known, not even the number of its segments.
+    pub(crate) fn leave_unread(&mut self, path: &str) {
+        path.clone_into(&mut self.text);
+        self.firm.clear();
+        self.tail = Some(Tail {
+            least: 0,
+            most: path.len(),
+        });
     }
 }
 

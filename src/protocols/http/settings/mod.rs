@@ -117,7 +117,8 @@ section! {
         /// clients expect.
         errors: Choice<Errors> = "problem",
         /// strict refuses paths with empty segments (//) or %2F. lenient accepts them in parts of the path
-        /// that no resource is named after.
+        /// that no resource is named after. If no rule has a path or a host, and the listener has neither s3
+        /// nor upstream.credentials, lenient accepts every path.
         paths: Choice<Paths> = "strict",
         /// The methods that only read. Every other method is a write.
         safe_methods: List<WithPlace<Linted<Method>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",

@@ -82,8 +82,8 @@ async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result
     let keys = yaml! {
         clients: login::clients(draft, &name, folders).await?,
         upstream: upstream,
-        // An id in a path may have a slash, and no spelling can lead to another resource.
-        paths: is_whole_server.then_some("lenient"),
+        // In an API, an id may have a slash. The part of a path that a rule names stays strict.
+        paths: (!folders[0].is_separate).then_some("lenient"),
         unmatched: keeps_reads_inside.then(|| yaml! { reads: "deny" }),
         rules: all_rules(draft, &name, folders),
     };
