@@ -38,4 +38,5 @@ mod tls;
 mod tokens;
 mod unfenced;
 mod upgrades;
+mod whole_server;
 mod wire;

@@ -39,8 +39,8 @@ struct Note {
     is_head: bool,
     /// A success shows that the path exists.
     needs_path: bool,
-    /// The client doesn't know the store by the local port: it uses that as a proxy, or was caught.
-    is_proxied: bool,
+    /// The client's name for the store, if that is not the local port: it uses the port as a proxy, or was caught.
+    proxied_host: Option<String>,
     /// The request has a signature for the local port, so its `Host` has stayed.
     signature: Option<signed::Kind>,
     /// Learns whether the connection has changed its protocol.
@@ -146,10 +146,11 @@ impl Http {
         // Before the names are translated, as for a request that can't be sent.
         let mut request = request(head);
         let is_for_port = head.field("host").is_some_and(|host| self.names.is_local(host));
+        let is_proxied = !is_for_port && (head.is_absolute() || port.is_caught());
         let mut note = Note {
             is_head: head.method() == "HEAD",
             needs_path: !matches!(head.method(), "DELETE" | "OPTIONS"),
-            is_proxied: !is_for_port && (head.is_absolute() || port.is_caught()),
+            proxied_host: is_proxied.then(|| head.field("host").unwrap_or_default().to_owned()),
             signature: port.signed.kind(head).filter(|_| is_for_port),
             ..Note::default()
         };

@@ -47,6 +47,21 @@ impl Origin {
         }
     }
 
+    /// `SCHEME://HOST`, as the client knows the gate. `None` if the host has an odd spelling.
+    pub(super) fn url(&self) -> Option<String> {
+        let host = match self.front_host.is_empty() {
+            true => &self.host,
+            false => &self.front_host,
+        };
+        let scheme = if self.front_is_secure { "https" } else { "http" };
+        Place::read(self.front_is_secure, host).map(|_| format!("{scheme}://{host}"))
+    }
+
+    /// Whether a redirect to this URL would count as leading back.
+    pub(super) fn has(&self, url: &str, listener: &Listener) -> bool {
+        self.leads_back(url.as_bytes(), listener.bind, backend(listener))
+    }
+
     /// Whether a client could take this answer to a write as the order to repeat it past the gate.
     pub fn is_left_by(&self, head: &ResponseHead<'_, '_>, listener: &Listener) -> bool {
         // After a 303 the client reads the result of its write, and a 304 leads nowhere.

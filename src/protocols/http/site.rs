@@ -1,11 +1,14 @@
 //! `upstream.host`: the gate asks for one site of a server that has several, whatever name its client has used.
 //!
 //! A store compares the URLs in some fields with `Host`, so these get the site's name too. The site's own URLs in an
-//! answer would lead the client past the gate, so they lose their scheme and host. Bodies stay as they are.
+//! answer would lead the client past the gate, so they get the name under which the client knows the gate. Bodies stay as
+//! they are.
 
 use super::answer::Answer;
+use super::redirect::Origin;
 use crate::base::Reason;
 use crate::base::url::Host;
+use crate::config::Listener;
 use crate::wire::http1::trailer_fields;
 
 /// The name and the scheme under which the backend is asked.
@@ -48,15 +51,31 @@ impl Site<'_> {
         Ok(())
     }
 
-    /// The head of an answer with paths in place of the site's URLs. `None` if it has none.
-    pub(super) fn without_name(self, head: &[u8]) -> Option<Vec<u8>> {
+    /// The head of an answer with the gate's URLs in place of the site's. `None` if it has none.
+    pub(super) fn replace_in(self, head: &[u8], origin: &Origin, listener: &Listener) -> Option<Vec<u8>> {
+        let status = head.split(|byte| *byte == b' ').nth(1)?;
+        // A client may know the gate by the store's name. Only a path is then sure to lead its redirect back.
+        let is_sure = |url: &String| after_host(url, self.host).is_none() && origin.has(url, listener);
+        self.with_gate(head, || {
+            origin
+                .url()
+                .filter(|url| !status.starts_with(b"3") || is_sure(url))
+        })
+    }
+
+    /// `gate` gives `SCHEME://HOST`. Without that, the URLs become paths, which some clients can't follow.
+    fn with_gate(self, head: &[u8], gate: impl Fn() -> Option<String>) -> Option<Vec<u8>> {
         with_fields(head, |name, value| {
             if !matches!(name, "location" | "content-location") {
                 return None;
             }
-            // After two slashes, a client would read a host.
-            let rest = after_host(value, self.host).filter(|rest| !rest.starts_with("//"))?;
-            Some(format!("/{}", rest.strip_prefix('/').unwrap_or(rest)))
+            let rest = after_host(value, self.host)?;
+            match gate() {
+                Some(gate) => Some(gate + rest),
+                // After two slashes, a client would read a host.
+                None if rest.starts_with("//") => None,
+                None => Some(format!("/{}", rest.strip_prefix('/').unwrap_or(rest))),
+            }
         })
     }
 }
@@ -128,7 +147,11 @@ mod tests {
             ("/a", None),
         ] {
             let head = |location| format!("HTTP/1.1 301 \r\nLocation: {location}\r\n\r\n").into_bytes();
-            assert_eq!(SITE.without_name(&head(location)), wanted.map(head), "{location}");
+            assert_eq!(
+                SITE.with_gate(&head(location), || None),
+                wanted.map(head),
+                "{location}"
+            );
         }
     }
 }

@@ -34,10 +34,12 @@ pub(super) async fn forward(
             continue;
         }
         let mut head = Head::read(answers.received.drain(..len).as_slice());
-        let is_proxied = take_request(&head, status, session).is_some_and(|note| note.is_proxied);
-        if !is_proxied {
-            name_port(&mut head, names, session);
+        let proxied_host = take_request(&head, status, session).and_then(|note| note.proxied_host);
+        match &proxied_host {
+            Some(host) => hide_tls(&mut head, names, host),
+            None => name_port(&mut head, names, session),
         }
+        let is_proxied = proxied_host.is_some();
         let has_hrefs = status == 207 || head.field("lock-token").is_some();
         let is_whole = if has_hrefs && !is_proxied && head.field("content-encoding").is_none() {
             pass_with_hrefs(answers, head, framing, names).await?
@@ -162,6 +164,14 @@ fn name_port(head: &mut Head, names: &Names, session: &Session<'_, Note>) {
         "location" | "content-location" | "destination" => to_local(value),
         "link" => in_brackets(value, to_local),
         "set-cookie" => for_local_port(value),
+        _ => None,
+    });
+}
+
+/// For a client that keeps the store's name. With `https`, its next request would not come to the local port.
+fn hide_tls(head: &mut Head, names: &Names, host: &str) {
+    head.change(|name, value| match name {
+        "location" | "content-location" => names.without_tls(value, host),
         _ => None,
     });
 }

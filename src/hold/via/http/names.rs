@@ -56,6 +56,14 @@ impl Names {
             || self.is_local(host) && scheme == "https";
         is_gate.then(|| format!("http://127.0.0.1:{}{rest}", self.local_port))
     }
+
+    /// The URL with `http`, if it names this host and has `https` only because the way to the gate has TLS.
+    pub(super) fn without_tls(&self, url: &str, host: &str) -> Option<String> {
+        let (scheme, named, rest) = split(url)?;
+        let is_of_gate =
+            scheme == Some("https") && self.scheme == "https" && named.eq_ignore_ascii_case(host);
+        is_of_gate.then(|| format!("http://{named}{rest}"))
+    }
 }
 
 /// The scheme, the host and all that follows, if the text begins with `http://`, `https://` or `//`.

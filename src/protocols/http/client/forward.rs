@@ -114,13 +114,12 @@ impl<'a, S: ClientSide> Client<'a, S> {
         flight: Flight<'k>,
         conn: Conn,
     ) -> Exchange<'e, 'k, S> {
-        let checks_redirects = self.gate.settings.checks_redirects(plan.facts.write, plan.rule);
         let about = RequestInfo {
             facts: plan.facts,
             priority: self.priority(plan, &flight),
             names: &self.space.scratch,
             rule: plan.rule,
-            origin: checks_redirects.then_some(&self.space.origin),
+            origin: &self.space.origin,
         };
         let alarm = &mut self.space.alarm;
         let outbox = &mut self.space.outbox;

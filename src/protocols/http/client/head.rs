@@ -84,7 +84,7 @@ impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
     fn note_in(&self, space: &mut Workspace) {
         space.line.note(self.head.method, self.path);
         space.line.note_statement(self.head);
-        if self.facts.write {
+        if self.facts.write || self.gate.settings.site().is_some() {
             space.origin.note(self.head, self.peer.secure);
         }
         space.path.clear();

@@ -122,7 +122,7 @@ pub struct Workspace {
     path: String,
     /// The first line of the current request, for the log.
     line: Line,
-    /// How the client has named the gate in the current request, if that is a write.
+    /// How the client has named the gate in the current request, if that is a write or the listener has a site.
     origin: Origin,
     /// Room for the check of a login.
     login: Vec<u8>,

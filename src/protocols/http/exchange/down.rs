@@ -12,7 +12,7 @@ use crate::base::Reason;
 use crate::gate::upstream::Conn;
 use crate::marks::keeper::Flight;
 use crate::protocols::http::answer::Answer;
-use crate::protocols::http::redirect::{self, Origin};
+use crate::protocols::http::redirect;
 use crate::wire::http1::{BodyReader, HeaderStorage, Piece, ResponseHead, find_head_end, parse_response};
 
 /// The largest head of an answer.
@@ -147,7 +147,8 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     /// Passes an interim answer on, or begins the final one.
     fn take_head(&mut self, head: &[u8]) -> Result<(), &'static str> {
         let facts = self.about.facts;
-        let renamed = self.gate.settings.site().and_then(|site| site.without_name(head));
+        let site = self.gate.settings.site();
+        let renamed = site.and_then(|site| site.replace_in(head, self.about.origin, &self.gate.listener));
         let head = renamed.as_deref().unwrap_or(head);
         let mut storage = HeaderStorage::new();
         let method = if facts.head_only { "HEAD" } else { "GET" };
@@ -220,8 +221,9 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     /// Keeps the answer from the client if it would send a write past the gate. Its body is still read, because
     /// the whole answer settles the flight (S4).
     fn withhold_redirect(&mut self, head: &ResponseHead<'_, '_>, doubtful: bool) -> bool {
-        let leads_past = |origin: &Origin| origin.is_left_by(head, &self.gate.listener);
-        if !self.about.origin.is_some_and(leads_past) {
+        let about = &self.about;
+        let is_checked = self.gate.settings.checks_redirects(about.facts.write, about.rule);
+        if !is_checked || !about.origin.is_left_by(head, &self.gate.listener) {
             return false;
         }
         let is_sent = self.is_sent || self.flight.as_ref().is_some_and(Flight::is_committed);

@@ -77,8 +77,8 @@ pub struct RequestInfo<'a> {
     pub names: &'a Scratch,
     /// The rule that takes it.
     pub rule: Option<&'a Rule>,
-    /// Where a redirect has to lead. `None` if it may lead anywhere.
-    pub origin: Option<&'a Origin>,
+    /// How its client has named the gate. It is known only for a write, or if the listener has a site.
+    pub origin: &'a Origin,
 }
 
 /// A request in flight.
