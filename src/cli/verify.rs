@@ -35,6 +35,9 @@ pub(super) struct Arguments {
     /// The job has no password and no keys. A store that asks for them then counts as closed.
     #[arg(long)]
     anonymous: bool,
+    /// An HTTP store takes no PUT of a file, as git or a search engine. Claims are then enough for `verified`.
+    #[arg(long)]
+    accept_claims: bool,
     /// Raise the marks without a question, even if the gate doesn't know that this lock guards them.
     #[arg(long)]
     yes: bool,
@@ -64,7 +67,7 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
     if stopped.is_none() {
         runtime.block_on(run.without_token(options.strict, arguments.anonymous));
     }
-    let conclusion = Conclusion::of(&run.findings, stopped.is_some());
+    let conclusion = Conclusion::of(&run.findings, stopped.is_some(), arguments.accept_claims);
     let is_success = conclusion.is_success(options.strict);
     let why = stopped.as_ref().map(Stopped::to_string);
     warn(&run);
@@ -193,7 +196,8 @@ fn as_json(findings: &Findings<'_>) -> Value {
     let checks = rows(findings)
         .map(|[check, result, detail]| json!({ "check": check, "result": result, "detail": detail }));
     let resources: Vec<_> = place.resources().iter().map(|resource| &resource.name).collect();
-    json!({ "place": place.shown(), "resources": resources, "checks": checks.collect::<Vec<_>>(), "left": left.as_slice() })
+    json!({ "place": place.shown(), "resources": resources, "checks": checks.collect::<Vec<_>>(), "left": left.as_slice(),
+        "by_claims": findings.is_by_claims })
 }
 
 fn last_line(conclusion: Conclusion) -> String {
@@ -208,6 +212,13 @@ fn last_line(conclusion: Conclusion) -> String {
             "incomplete: the gate refuses a late write, but the check {} has shown nothing about its store",
             check.name()
         ),
+        Conclusion::ByClaims { is_accepted: true } => {
+            "verified by claims: the gate refuses a late write. Nothing shows that the job may write, so run it once".into()
+        }
+        Conclusion::ByClaims { is_accepted: false } => {
+            "incomplete: the gate refuses a late write, but a store took no scratch file. Check the URL, and that the job may \
+             write. If that store takes no files at all, add --accept-claims".into()
+        }
         Conclusion::Failed(count) => format!("not verified: {} failed", counted(count, "check")),
         Conclusion::Stopped => "not verified: the checks have not ended".into(),
         Conclusion::NoLateWrite => "not verified: no late write was seen to be refused".into(),

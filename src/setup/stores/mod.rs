@@ -168,6 +168,8 @@ pub(super) enum Created {
     Object,
     /// The gate has taken the token. The text says why there is no object.
     Nothing(&'static str),
+    /// The store has answered the PUT with this status, and the gate has granted claims in its place.
+    Claim(hyper::StatusCode),
 }
 
 /// A client without a password and without a certificate. It sends no token, and changes nothing.

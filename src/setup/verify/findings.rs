@@ -27,6 +27,8 @@ pub(crate) struct Findings<'p> {
     pub(super) has_upstream: bool,
     /// The scratch object, if it could not be removed.
     pub left: Option<String>,
+    /// The store took no scratch file, so claims stood in for the writes.
+    pub is_by_claims: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -37,6 +39,10 @@ pub(crate) enum Conclusion {
     NoLateWrite,
     /// Each gate refuses a late write, but this check was asked for, and has no result.
     Incomplete(Check),
+    /// A store took no scratch file. It may be read-only, so only the user can say that claims are enough.
+    ByClaims {
+        is_accepted: bool,
+    },
     /// All that was asked for is shown, but a place has no `--store`.
     Fenced,
     /// Each store refuses a direct write too.
@@ -78,6 +84,7 @@ impl<'p> Findings<'p> {
             outcomes: BTreeMap::from([(Check::Gate, of_gate)]),
             has_upstream: false,
             left: None,
+            is_by_claims: false,
         }
     }
 
@@ -112,7 +119,7 @@ impl<'p> Findings<'p> {
 }
 
 impl Conclusion {
-    pub(crate) fn of(all: &[Findings<'_>], has_stopped: bool) -> Conclusion {
+    pub(crate) fn of(all: &[Findings<'_>], has_stopped: bool, accepts_claims: bool) -> Conclusion {
         let outcomes = all.iter().flat_map(|one| one.outcomes.values());
         let failures = outcomes.filter(|outcome| matches!(outcome, Outcome::Refuted(Severity::Failure, _)));
         match failures.count() {
@@ -121,6 +128,9 @@ impl Conclusion {
             0 if let Some(check) = all.iter().find_map(Findings::lacks_evidence) => {
                 Conclusion::Incomplete(check)
             }
+            0 if all.iter().any(|one| one.is_by_claims) => Conclusion::ByClaims {
+                is_accepted: accepts_claims,
+            },
             0 if all.iter().all(|one| one.is_shown(Check::DirectWrite)) => Conclusion::Closed,
             0 => Conclusion::Fenced,
             count => Conclusion::Failed(count),
@@ -131,6 +141,7 @@ impl Conclusion {
         match self {
             Conclusion::Failed(_) | Conclusion::Stopped | Conclusion::NoLateWrite => false,
             Conclusion::Incomplete(_) => !is_strict,
+            Conclusion::ByClaims { is_accepted } => is_accepted || !is_strict,
             Conclusion::Fenced | Conclusion::Closed => true,
         }
     }

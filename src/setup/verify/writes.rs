@@ -16,6 +16,7 @@ pub(super) struct Writes<'w> {
     new: &'w Token,
     scratch: Box<dyn Scratch + 'w>,
     may_exist: bool,
+    is_by_claims: bool,
 }
 
 impl<'w> Writes<'w> {
@@ -26,12 +27,14 @@ impl<'w> Writes<'w> {
             new,
             scratch: stores::of(place.url()).scratch(place),
             may_exist: false,
+            is_by_claims: false,
         }
     }
 
     /// If this is cancelled, the object stays until [`Writes::clean_up`].
     pub async fn check(&mut self, findings: &mut Findings<'_>) {
         findings.note(Check::LateWrite, self.late_write().await);
+        findings.is_by_claims = self.is_by_claims;
         if findings.is_shown(Check::LateWrite) {
             findings.note(Check::Spellings, self.spellings().await);
             findings.note(Check::OtherGates, self.other_gates().await);
@@ -79,9 +82,22 @@ impl<'w> Writes<'w> {
             }
         }
         let seen = format!("token {new} passed, then token {old} was refused");
-        if let Created::Nothing(why) = created {
-            return Outcome::Shown(format!("{seen}. {why}"));
+        match created {
+            Created::Object => self.with_data(seen).await,
+            Created::Nothing(why) => Outcome::Shown(format!("{seen}. {why}")),
+            Created::Claim(status) => {
+                self.is_by_claims = true;
+                Outcome::Shown(format!(
+                    "by claims, {seen}. The store answers the scratch PUT with {status}, so nothing shows that the job may \
+                     write there"
+                ))
+            }
         }
+    }
+
+    /// Adds what a read of the object shows.
+    async fn with_data(&mut self, seen: String) -> Outcome {
+        let new = self.new.shown();
         match in_time(self.scratch.is_unchanged(self.new)).await {
             Ok(true) => Outcome::Shown(format!("{seen}, and the data is unchanged")),
             Ok(false) => Outcome::failure(format!(

@@ -6,6 +6,7 @@ use std::io;
 use bytes::Bytes;
 use hyper::Response;
 
+use super::claims::UNKNOWN_REQUEST;
 use crate::base::percent::{encoded, encoded_path};
 use crate::clients::http::{Head, Login, PASSWORD, field, s3_code};
 use crate::clients::{ClientError, connect, in_time};
@@ -97,6 +98,10 @@ impl<'p> Upload<'p> {
                 Verdict::Closed(format!("{text}. Mistyped credentials look the same"))
             }
             (401 | 403, None | Some("AccessDenied" | "AllAccessDisabled")) => Verdict::Closed(text),
+            (status, None) if UNKNOWN_REQUEST.contains(&status) => Verdict::Unknown(format!(
+                "{text}. Name a folder or a bucket that exists. If the store takes no files, it may still be open for other \
+                 writes, so lock it down by address"
+            )),
             (404 | 409, _) => Verdict::Unknown(format!("{text}. Name a folder or a bucket that exists")),
             _ => Verdict::Unknown(text),
         }

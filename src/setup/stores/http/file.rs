@@ -15,7 +15,12 @@ pub(super) struct File<'p> {
     pub login: Login,
     /// In a bucket with versions, each write leaves one.
     pub versions: Vec<String>,
+    /// The store takes no such file, so claims stand in for the writes.
+    pub is_claimed: bool,
 }
+
+/// The store's answer. A refusal of the gate is an error.
+type Answered = Result<Response<Bytes>, ClientError>;
 
 impl<'p> File<'p> {
     pub fn new(place: &'p Place) -> File<'p> {
@@ -24,14 +29,13 @@ impl<'p> File<'p> {
             is_s3: false,
             login: Login::Anonymous,
             versions: Vec::new(),
+            is_claimed: false,
         }
     }
 
-    pub async fn put(&mut self, gate: &Gate, token: &Token, content: &str) -> Result<(), ClientError> {
-        let answer = self
-            .request(gate, Some(token), "PUT", &self.place.subject, content)
-            .await?;
-        succeeded(answer).map(drop)
+    pub async fn put(&mut self, gate: &Gate, token: &Token, content: &str) -> Answered {
+        self.request(gate, Some(token), "PUT", &self.place.subject, content)
+            .await
     }
 
     /// Removes each version.
@@ -80,23 +84,38 @@ impl<'p> File<'p> {
         Ok(())
     }
 
-    async fn request(
+    pub async fn request(
         &mut self,
         gate: &Gate,
         token: Option<&Token>,
         method: &str,
         target: &str,
         body: &str,
-    ) -> Result<Response<Bytes>, ClientError> {
-        self.log_in().await?;
+    ) -> Answered {
         let port = gate.port(token)?;
-        let host = &host(gate, &port);
         let head = Head {
             method,
-            host,
+            host: &host(gate, &port),
             target,
             fields: &[],
         };
+        self.send(gate, &port, head, body).await
+    }
+
+    /// A claim or a question about the file.
+    pub async fn head(&mut self, gate: &Gate, token: Option<&Token>, field: (&str, &str)) -> Answered {
+        let port = gate.port(token)?;
+        let head = Head {
+            method: "HEAD",
+            host: &host(gate, &port),
+            target: &self.place.subject,
+            fields: &[field],
+        };
+        self.send(gate, &port, head, "").await
+    }
+
+    async fn send(&mut self, gate: &Gate, port: &OwnPort, head: Head<'_>, body: &str) -> Answered {
+        self.log_in().await?;
         let send = async |login: &Login| {
             let answer = login.ask(port.connect().await?, head, body.as_bytes()).await?;
             match refusal_in(&answer) {
@@ -118,7 +137,7 @@ impl<'p> File<'p> {
             answer = send(&self.login).await?;
         }
         self.is_s3 |= is_of_s3(&answer);
-        let version = field(&answer, "x-amz-version-id").filter(|_| method == "PUT");
+        let version = field(&answer, "x-amz-version-id").filter(|_| head.method == "PUT");
         self.versions.extend(version.map(str::to_owned));
         Ok(answer)
     }
@@ -130,7 +149,7 @@ pub(super) fn host(gate: &Gate, port: &OwnPort) -> String {
         .unwrap_or_else(|| format!("127.0.0.1:{}", port.number))
 }
 
-fn succeeded(answer: Response<Bytes>) -> Result<Bytes, ClientError> {
+pub(super) fn succeeded(answer: Response<Bytes>) -> Result<Bytes, ClientError> {
     let cure = match (answer.status().as_u16(), s3_code(&answer)) {
         (200..=299, _) => return Ok(answer.into_body()),
         (401 | 403, Some(_)) => "; check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the gate's own keys",

@@ -1,5 +1,6 @@
 //! WebDAV, S3 and other stores that speak HTTP.
 
+mod claims;
 mod direct;
 mod draft;
 mod file;
@@ -13,7 +14,7 @@ use std::io;
 
 use async_trait::async_trait;
 
-use self::file::File;
+use self::file::{File, succeeded};
 use super::{Answers, Created, Data, Profile, Reception, Scratch, Store, Stranger, location, s3};
 use crate::clients::http::{Head, Login};
 use crate::clients::{ClientError, Rejection, connect};
@@ -93,12 +94,20 @@ impl Store for Http {
 #[async_trait(?Send)]
 impl Scratch for File<'_> {
     async fn create(&mut self, token: &Token) -> Result<Created, ClientError> {
-        self.put(&self.place.gates[0], token, &self.place.name).await?;
-        Ok(Created::Object)
+        let answer = self.put(&self.place.gates[0], token, &self.place.name).await?;
+        let status = answer.status();
+        self.is_claimed = claims::may_stand_in(self, status).await?;
+        match self.is_claimed {
+            true => claims::raise(self, token).await.map(|()| Created::Claim(status)),
+            false => succeeded(answer).map(|_| Created::Object),
+        }
     }
 
     async fn change(&mut self, gate: &Gate, token: &Token) -> Result<(), ClientError> {
-        self.put(gate, token, "late").await
+        match self.is_claimed {
+            true => claims::try_late(self, gate, token).await,
+            false => succeeded(self.put(gate, token, "late").await?).map(drop),
+        }
     }
 
     async fn is_unchanged(&mut self, _: &Token) -> Result<bool, ClientError> {

@@ -9,9 +9,16 @@ use crate::setup::stores::spelling::{self, FOLD, Spelling, other_case};
 
 pub(super) async fn check(file: &mut File<'_>) -> Result<Outcome, ClientError> {
     let place = file.place;
-    let is_same = async |target: &str| match file.is_at(target).await {
-        Err(ClientError::Rejected { kind, .. }) if kind != Rejection::Internal => Ok(false),
-        read => read,
+    let is_same = async |target: &str| {
+        if file.is_claimed {
+            let message = format!("{target} lacks this fence, and no file shows whether it is the same data");
+            let kind = Rejection::Other;
+            return Err(ClientError::Rejected { kind, message });
+        }
+        match file.is_at(target).await {
+            Err(ClientError::Rejected { kind, .. }) if kind != Rejection::Internal => Ok(false),
+            read => read,
+        }
     };
     spelling::check(
         place,

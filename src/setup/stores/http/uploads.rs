@@ -43,6 +43,12 @@ pub(super) async fn check(file: &mut File<'_>, token: &Token) -> Result<Outcome,
             },
         );
     }
+    if file.is_claimed {
+        return Ok(Outcome::Unknown(
+            "the store takes no scratch file; if it may keep half an upload, set commit_point: first_byte"
+                .into(),
+        ));
+    }
     let fails = |what: String| {
         Ok(Outcome::failure(format!(
             "the store keeps half an upload: {what}; set commit_point: first_byte in the listener's upstream"

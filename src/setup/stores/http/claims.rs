@@ -1,0 +1,104 @@
+//! Tries the tokens at a store that takes no scratch file, such as git, a registry or a search engine. The gate judges a
+//! claim as it would judge the write, and sends nothing to the store.
+//!
+//! A claim doesn't show that the job may write. A read-only store can answer a PUT just as these stores do.
+
+use hyper::StatusCode;
+
+use super::file::{File, succeeded};
+use crate::base::Reason;
+use crate::base::percent::encoded_path;
+use crate::clients::http::field;
+use crate::clients::{ClientError, Rejection};
+use crate::hold::Token;
+use crate::report::Report;
+use crate::setup::place::Gate;
+use crate::wire::report::{QUESTION_FIELD, REPORT_FIELD};
+
+/// Whether claims may stand in for a PUT that got this status. S3 and WebDAV do take files, so there it is a fault.
+///
+/// # Errors
+/// The store refuses the login. Some stores check it only for the paths that they know.
+pub(super) async fn may_stand_in(file: &mut File<'_>, status: StatusCode) -> Result<bool, ClientError> {
+    if file.is_s3 || !UNKNOWN_REQUEST.contains(&status.as_u16()) {
+        return Ok(false);
+    }
+    let gate = &file.place.gates[0];
+    let folder = encoded_path(&file.place.path) + "/";
+    for method in ["HEAD", "OPTIONS"] {
+        let answer = file.request(gate, None, method, &folder, "").await?;
+        if field(&answer, "dav").is_some() {
+            return Ok(false);
+        }
+        if answer.status() == StatusCode::UNAUTHORIZED {
+            succeeded(answer)?;
+        }
+    }
+    Ok(true)
+}
+
+/// Each kind of write must pass with this token.
+pub(super) async fn raise(file: &mut File<'_>, token: &Token) -> Result<(), ClientError> {
+    let gate = &file.place.gates[0];
+    for method in fenced_methods(file, gate).await? {
+        claim(file, gate, token, method).await?;
+    }
+    Ok(())
+}
+
+/// Succeeds if any kind of write passes with this token.
+pub(super) async fn try_late(file: &mut File<'_>, gate: &Gate, token: &Token) -> Result<(), ClientError> {
+    let mut last = Ok(());
+    for method in fenced_methods(file, gate).await? {
+        last = claim(file, gate, token, method).await;
+        if last.as_ref().err().and_then(ClientError::reason) != Some(Reason::StaleToken) {
+            break;
+        }
+    }
+    last
+}
+
+/// The methods that the gate doesn't refuse anyway. Each must have the resources of the PUT, because the user has
+/// confirmed only these.
+async fn fenced_methods(file: &mut File<'_>, gate: &Gate) -> Result<Vec<&'static str>, ClientError> {
+    let mut fenced = Vec::new();
+    for method in WRITES {
+        let answer = file.head(gate, None, (QUESTION_FIELD, method)).await?;
+        let report = field(&answer, REPORT_FIELD).and_then(Report::read);
+        let report = report.ok_or_else(|| unfit(method, "gets no report from the gate"))?;
+        if report.refusal.is_some() {
+            continue;
+        }
+        if let Some(why) = report.fencing.gap() {
+            return Err(unfit(method, &format!("passes without a fence: {why}")));
+        }
+        if Some(names(&report)) != gate.report().map(names) {
+            return Err(unfit(
+                method,
+                "has other resources than a PUT; give both one rule",
+            ));
+        }
+        fenced.push(method);
+    }
+    Ok(fenced)
+}
+
+async fn claim(file: &mut File<'_>, gate: &Gate, token: &Token, method: &str) -> Result<(), ClientError> {
+    let answer = file.head(gate, Some(token), ("fencegate-claim", method)).await?;
+    succeeded(answer).map(drop)
+}
+
+fn names(report: &Report) -> Vec<&str> {
+    report.resources.iter().map(|resource| &*resource.name).collect()
+}
+
+fn unfit(method: &str, why: &str) -> ClientError {
+    ClientError::Rejected {
+        kind: Rejection::Other,
+        message: format!("the store takes no scratch file, and a {method} {why}"),
+    }
+}
+
+const WRITES: [&str; 4] = ["PUT", "POST", "PATCH", "DELETE"];
+/// How stores say that they don't know a path, a method or a kind of body.
+pub(super) const UNKNOWN_REQUEST: [u16; 6] = [400, 404, 405, 406, 415, 501];
