@@ -10,6 +10,7 @@ mod healthy;
 mod hosted;
 mod init;
 mod moving_names;
+mod other_stores;
 mod paused_upload;
 mod roles;
 mod same_data;
