@@ -23,6 +23,7 @@ mod policy;
 mod probe;
 mod random_holders;
 mod redirects;
+mod referer;
 mod reload;
 mod renamed;
 mod rollouts;

@@ -146,7 +146,7 @@ class Month:
 
     def new_host(self):
         FILE.write_text(FILE.read_text().replace("cidr: [", f"cidr: [{JOB2.address}, "))
-        self.guide.run(GATE, "fencegate reload")
+        self.guide.run(GATE, "fencegate reload", lambda command: f"{self.variables} {command}")
         self.jobs.append("another host")
 
     def new_place(self):
@@ -182,6 +182,9 @@ class Month:
     def moved_gate(self):
         self.steps.gate.terminate()
         self.steps.gate.wait(PATIENCE)
+        self.lock_down(f"--gate {NEW_GATE.address}")
+        # There and back again.
+        self.store.apply(indented(sh(NEW_GATE, f"{self.variables} fencegate lock-down -c {FILE} --gate {GATE.address}")), None)
         self.lock_down(f"--gate {NEW_GATE.address}")
         FILE.write_text(FILE.read_text().replace(GATE.address, NEW_GATE.address))
         self.steps.hold = self.steps.hold.replace(GATE.address, NEW_GATE.address)
@@ -224,7 +227,7 @@ def postgres():
 
 def mariadb():
     all_tasks(ChangingMariaDb())
-    assert sh(STORE, MARIADB, "SELECT host FROM mysql.user WHERE user = 'job' AND authentication_string <> ''").split() == ["Host", "%"]
+    assert sh(STORE, MARIADB, "SELECT host FROM mysql.user WHERE user IN ('job', 'fencegate_locked')").split() == ["Host", "%"]
 
 
 def redis_opened_by_a_new_password():

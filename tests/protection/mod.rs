@@ -9,6 +9,7 @@ mod guides;
 mod healthy;
 mod hosted;
 mod init;
+mod lock_down;
 mod moving_names;
 mod other_stores;
 mod paused_upload;

@@ -13,16 +13,10 @@ use crate::setup::draft::Change;
 
 /// The files that this run has made. They are removed when this is dropped.
 #[derive(Default)]
-pub(in crate::cli) struct NewFiles(Vec<PathBuf>);
-
-/// A text with changes, and these for people.
-pub(super) struct Changed {
-    pub text: String,
-    pub shown: String,
-}
+pub(super) struct NewFiles(Vec<PathBuf>);
 
 /// Who may read a new secret, beside root.
-pub(in crate::cli) enum SecretAccess {
+pub(super) enum SecretAccess {
     /// Only the user of this process.
     Own,
     /// Only the gate's user.
@@ -33,7 +27,7 @@ pub(in crate::cli) enum SecretAccess {
 
 impl NewFiles {
     /// Writes a secret as one line. It is private until it has its owner.
-    pub(in crate::cli) fn add_secret(
+    pub(super) fn add_secret(
         &mut self,
         path: &Path,
         secret: &str,
@@ -105,7 +99,7 @@ impl NewFiles {
             .map_err(unwritten(path))
     }
 
-    pub(in crate::cli) fn keep(mut self) {
+    pub(super) fn keep(mut self) {
         self.0.clear();
     }
 }
@@ -121,7 +115,7 @@ impl Drop for NewFiles {
 ///
 /// It goes to the gate's user, if the files show that user. Otherwise it is like the most private of the earlier secrets,
 /// or like the configuration. It is never for all users.
-pub(in crate::cli) fn secret_access(path: &Path, config: &Config) -> SecretAccess {
+pub(super) fn secret_access(path: &Path, config: &Config) -> SecretAccess {
     let earlier: Vec<&Path> = secret_files(config).collect();
     // The marks may belong to a user who has never run the gate.
     let is_trusted = |user: &GateUser| {
@@ -179,7 +173,7 @@ fn reading_group(path: &Path, about: &Metadata) -> Option<u32> {
 }
 
 /// Refuses a new `text` for `path` with which the running gate could not start again.
-pub(in crate::cli) fn refuse_unreadable(path: &Path, text: &str, config: &Config) -> Result<(), Failed> {
+pub(super) fn refuse_unreadable(path: &Path, text: &str, config: &Config) -> Result<(), Failed> {
     match Unreadable::find(path, text, config, path).filter(|unreadable| unreadable.is_certain) {
         Some(unreadable) => Err(Failed::now(format!(
             "{unreadable}. A new secret gets the owner of the earlier ones, or of the configuration. Nothing was written"
@@ -209,7 +203,7 @@ pub(super) fn read(path: &Path) -> Result<String, Failed> {
 }
 
 /// Makes the changes, and sees that nothing else has changed with them.
-pub(super) fn changed(path: &Path, before: &str, changes: &[Change]) -> Result<Changed, Failed> {
+pub(super) fn changed(path: &Path, before: &str, changes: &[Change]) -> Result<String, Failed> {
     let unfit = || {
         Failed::now(format!(
             "{} can't be changed without changing its meaning; write locks, listeners and the job's rules as plain lists, \
@@ -218,55 +212,17 @@ pub(super) fn changed(path: &Path, before: &str, changes: &[Change]) -> Result<C
         ))
     };
     let mut values = as_written(before).ok_or_else(unfit)?;
-    let (mut text, mut shown) = (before.to_owned(), Vec::new());
+    let mut text = before.to_owned();
     for change in changes {
-        let after = change.in_text(&text).ok_or_else(unfit)?;
+        text = change.in_text(&text).ok_or_else(unfit)?;
         change.in_values(&mut values);
-        shown.extend(difference(&text, &after));
-        text = after;
     }
     match as_written(&text) == Some(values) {
-        true => Ok(Changed {
-            text,
-            shown: shown.join("\n"),
-        }),
+        true => Ok(text),
         false => Err(unfit()),
     }
 }
 
-/// The lines between the common start and the common end of two texts. None is indented like a step.
-fn difference(before: &str, after: &str) -> Vec<String> {
-    let [before, after] = [before, after].map(|text| text.lines().collect::<Vec<_>>());
-    let start = before
-        .iter()
-        .zip(&after)
-        .take_while(|(one, other)| one == other)
-        .count();
-    let [before, after] = [&before[start..], &after[start..]];
-    let from_end = before.iter().rev().zip(after.iter().rev());
-    let end = from_end.take_while(|(one, other)| one == other).count();
-    let mut lines = vec![format!("@@ line {}", start + 1)];
-    for (sign, text) in [('-', before), ('+', after)] {
-        lines.extend(
-            text[..text.len() - end]
-                .iter()
-                .map(|line| format!("{sign} {line}")),
-        );
-    }
-    lines
-}
-
 fn unwritten(path: &Path) -> impl FnOnce(io::Error) -> Failed {
     move |error| Failed::now(format!("{} can't be written: {error}", path.display()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::difference;
-
-    #[test]
-    fn a_difference_has_only_the_changed_lines() {
-        assert_eq!(difference("a\nb\n", "a\nc\nb\n"), ["@@ line 2", "+ c"]);
-        assert_eq!(difference("a\na\n", "a\n"), ["@@ line 2", "- a"]);
-    }
 }

@@ -24,11 +24,12 @@ pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&Listener]) -> Res
         return Ok(());
     }
     let mut files = NewFiles::default();
+    let access = file::secret_access(path, &before.config);
     for (path, secret) in &draft.secrets {
-        files.add(Path::new(path), &format!("{secret}\n"), 0o600)?;
+        files.add_secret(Path::new(path), secret, &access)?;
     }
-    let text = file::changed(path, &before.text, &changes)?.text;
-    checked(path, &text)?;
+    let text = file::changed(path, &before.text, &changes)?;
+    file::refuse_unreadable(path, &text, &checked(path, &text)?.0)?;
     files.replace(path, &before.text, &text)?;
     files.keep();
     eprintln!(

@@ -102,13 +102,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     for (path, secret) in &draft.secrets {
         files.add_secret(Path::new(path), secret, &access)?;
     }
-    let changed = before
-        .as_ref()
-        .map(|before| file::changed(output, &before.text, &draft.take_changes()));
-    let changed = changed.transpose()?;
-    let text = changed
-        .as_ref()
-        .map_or_else(|| draft.configuration(), |changed| changed.text.clone());
+    let text = match &before {
+        Some(before) => file::changed(output, &before.text, &draft.take_changes())?,
+        None => draft.configuration(),
+    };
     let (config, mut warnings) = checked(output, &text)?;
     if let Some(before) = &before {
         adding::refuse_shared_names(&before.config, &config)?;

@@ -99,7 +99,7 @@ impl Draft {
         lines.extend(steps.notes.clone());
         lines.extend(self.tls.is_some().then(|| PRIVATE_AUTHORITY.into()));
         let risks = self.risks(&file, start);
-        lines.extend((!risks.is_empty()).then(|| "\nStill unsafe after the last step:".into()));
+        lines.extend((!risks.is_empty()).then(|| "\nStill unsafe afterwards:".into()));
         lines.extend(risks.iter().map(|risk| format!("* {risk}")));
         lines.push(match start {
             Start::Serve => format!("\n1. Start the gate:\n    fencegate serve -c {file}"),
@@ -118,9 +118,7 @@ impl Draft {
             true => self.steps_of_job(),
             false => self.steps_of_service(),
         });
-        lines.push(
-            "\n`fencegate lock-down` prints the lock-down again. docs/changes.md has the later tasks.".into(),
-        );
+        lines.push("\nFor later changes, see docs/changes.md and `fencegate lock-down`.".into());
         lines.join("\n")
     }
 

@@ -254,6 +254,7 @@ impl<'u> Location<'u> {
     /// `kind` is `folder` or `bucket`.
     pub(super) fn in_words(&self, kind: &str) -> String {
         match &*self.path {
+            "" if self.is_whole_server() && !self.is_s3() => "all its paths".into(),
             "" => format!(
                 "all its {kind}s. Put the job's in place of {} below",
                 kind.to_uppercase()

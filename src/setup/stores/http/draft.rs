@@ -35,10 +35,12 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
         draft.ways.push(folder.way(&name, &via, None));
         let found = folder.describe(draft).await?;
         draft.steps.found.push(found);
-        draft
-            .steps
-            .stores
-            .push(folder.url.for_job(&user, folder.path_or("FOLDER")));
+        let path = if folder.is_whole_server() {
+            ""
+        } else {
+            folder.path_or("FOLDER")
+        };
+        draft.steps.stores.push(folder.url.for_job(&user, path));
     }
     let step = match web_server(draft, &folders[0]) {
         Some(server) => {

@@ -131,4 +131,5 @@ impl Scratch for File<'_> {
     }
 }
 
-const LONG_REQUESTS: &str = "An HTTP write of over 60 s can land late after a crash or stop. If you have any, raise upstream.settle_after.";
+const LONG_REQUESTS: &str =
+    "An HTTP write of over 60 s can land late after a crash or stop. For those, raise upstream.settle_after.";

@@ -4,6 +4,7 @@
 
 use bytes::Bytes;
 use hyper::Response;
+use regex::Regex;
 use serde_json::Value;
 
 use super::file::File;
@@ -96,12 +97,10 @@ fn may_allow(policy: &Value, action: &str, resource: &str) -> bool {
         .any(|one| one["Effect"] == "Allow" && has(&one["Action"], action) && has(&one["Resource"], resource))
 }
 
-/// Only the part before the first wildcard or variable is compared.
 fn may_fit(pattern: &str, text: &str) -> bool {
-    match pattern.split_once(['*', '?', '$']) {
-        Some((start, _)) => text.starts_with(start),
-        None => pattern == text,
-    }
+    let expression = regex::escape(pattern).replace(r"\*", ".*").replace(r"\?", ".");
+    let fits = Regex::new(&format!("(?s)^{expression}$")).map(|whole| whole.is_match(text));
+    pattern.contains("${") || fits.unwrap_or(true)
 }
 
 const COPY: &str = "The gate's user has a copy of the job's rights, which no later change reaches. On the gate's host, \

@@ -58,7 +58,16 @@ pub(super) async fn close(account: &Account<'_>, facts: &Facts) -> io::Result<St
 
 /// Views, triggers and routines run as the old name. So a locked account with the job's grants takes that name, in the
 /// statement that moves the job's.
-fn move_account(user: &str, Facts { gate, hosts, .. }: &Facts, grants: &[&str]) -> String {
+fn move_account(user: &str, facts: &Facts, grants: &[&str]) -> String {
+    let Facts { gate, hosts, .. } = facts;
+    // A gate that has moved can come back to an address at which it has left such an account.
+    let make_room = match hosts.contains('%') {
+        true => String::new(),
+        false => format!(
+            "\n    {}",
+            drop_accounts(&format!("{} AND host = '{gate}'", stand_ins(user, facts)))
+        ),
+    };
     let stand_in = format!("'fencegate_locked'@'{hosts}'");
     let copies = String::from_iter(
         grants
@@ -71,7 +80,7 @@ fn move_account(user: &str, Facts { gate, hosts, .. }: &Facts, grants: &[&str]) 
     format!(
         "MySQL: this moves the job's account to '{user}'@'{gate}'. Change its password and grants there from now on.\n\
          Warning: the job can't dump its routines or alter its views until it has created them again through the gate.\n\
-         Run it as an administrator. Oracle's server may need an administrator with ALLOW_NONEXISTENT_DEFINER:\n    \
+         Run it as an administrator. Oracle's server may need an administrator with ALLOW_NONEXISTENT_DEFINER:{make_room}\n    \
          SET @failed = 0, @step = NULL; DROP USER IF EXISTS {stand_in}; CREATE USER {stand_in} ACCOUNT LOCK; {COUNT_ERRORS}{copies}\n    \
          SET @step = IF(@failed OR {is_moved}, {}, {}); {RUN}\n\
          Then KILL the sessions of {user} from other hosts, and lock its further accounts.",
@@ -90,11 +99,10 @@ fn copy_grants_again(user: &str, facts: &Facts, grants: &[&str]) -> String {
         )
     });
     format!(
-        "MySQL: '{user}'@'{}' is the job's account. Its earlier views, triggers and routines run as a locked one.\n\
-         This gives that account the job's present grants. Run it as an administrator:\n    \
-         SET @locked = NULL; SET @locked = (SELECT GROUP_CONCAT(QUOTE(user), '@', QUOTE(host)) {});{}",
+        "MySQL: the job's account '{user}'@'{}' is only for the gate. An earlier lock-down may have left a locked\n\
+         account for its views and routines. This gives that account the job's present grants. Run it as an administrator:\n    {}{}",
         facts.gate,
-        stand_ins(user, facts),
+        list_accounts(&stand_ins(user, facts)),
         String::from_iter(statements)
     )
 }
@@ -106,13 +114,30 @@ fn open(user: &str, facts: &Facts) -> String {
         format!("RENAME USER '{user}'@"),
         format!(" TO {spare}, '{user}'@'{}' TO '{user}'@", facts.hosts),
     ];
+    let is_still_there = format!(
+        "EXISTS (SELECT 1 FROM mysql.user WHERE user = '{user}' AND host = '{}')",
+        facts.hosts
+    );
     let [start, middle] = rename.map(|part| text(&part));
     format!(
         "MySQL: this gives the job's account its earlier hosts. Views, triggers and routines that the job has created through\n\
          the gate must then be created again. Run it as an administrator:\n    \
          SET @hosts = NULL; SET @hosts = (SELECT QUOTE(host) {} ORDER BY host REGEXP '[%_/]' DESC LIMIT 1);\n    \
-         SET @step = IFNULL(CONCAT({start}, @hosts, {middle}, @hosts), 'DO 0'); {RUN} DROP USER IF EXISTS {spare};",
-        stand_ins(user, facts)
+         SET @step = IFNULL(CONCAT({start}, @hosts, {middle}, @hosts), 'DO 0'); {RUN} DROP USER IF EXISTS {spare};\n    {}",
+        stand_ins(user, facts),
+        drop_accounts(&format!("{} AND NOT {is_still_there}", stand_ins(user, facts)))
+    )
+}
+
+/// Puts the accounts that this end of a query finds into `@locked`.
+fn list_accounts(found: &str) -> String {
+    format!("SET @locked = NULL; SET @locked = (SELECT GROUP_CONCAT(QUOTE(user), '@', QUOTE(host)) {found});")
+}
+
+fn drop_accounts(found: &str) -> String {
+    format!(
+        "{} SET @step = IFNULL(CONCAT('DROP USER ', @locked), 'DO 0'); {RUN}",
+        list_accounts(found)
     )
 }
 
