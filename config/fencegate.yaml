@@ -116,6 +116,10 @@ listeners:
     # The hosts that may connect. fencegate closes the connections of all others at once. If left out, all hosts.
     #allow: { cidr: [10.0.0.0/8] }
 
+    # Which steps `fencegate lock-down` prints: account closes the store to the job's account, and network to all hosts
+    # but the gate's. If left out, that command chooses by the store. The gate itself doesn't use this key.
+    #lock_down: network
+
     # The logins that fencegate takes. It checks the login of each request before it looks at a token, and reads the
     # files again when they change. If left out, it checks no login.
     #clients: [{ name: job, basic: { username: job, password_file: /run/secrets/job } }]
@@ -154,6 +158,10 @@ listeners:
       # With this key, fencegate logs in to the backend itself, and drops the credentials that clients send. fencegate
       # reads the files again when they change.
       #credentials: { basic: { username: gate, password_file: /run/secrets/store } }
+
+      # With s3: the file with a random secret. fencegate sends it as the field Referer of each write that a rule
+      # admits, so that the store's policy can deny all other writes. `fencegate lock-down` prints that policy.
+      #referer_file: /run/secrets/referer
 
       # How long it may take to connect to the backend, including the TLS handshake.
       #connect_timeout: 2s
