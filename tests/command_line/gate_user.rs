@@ -90,7 +90,7 @@ fn a_process_alone_gets_no_secret_and_init_stops() {
 fn store() -> redis::Server {
     redis::Server::with(&[
         "user job on >a-password-of-the-job ~* &* +@all",
-        "user default on nopass +ping",
+        "user default off",
     ])
 }
 

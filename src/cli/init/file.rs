@@ -1,29 +1,18 @@
 //! The configuration that `init` writes or extends, and the files with its secrets. Unless all goes well, none of them stays.
 
-use std::fs::{self, Metadata, OpenOptions, Permissions};
+use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use super::owner::SecretAccess;
 use crate::cli::failed::Failed;
-use crate::cli::gate_user::{GateUser, ROOT, Unreadable, is_packaged};
 use crate::config::as_written;
-use crate::gate::Config;
 use crate::setup::draft::Change;
 
 /// The files that this run has made. They are removed when this is dropped.
 #[derive(Default)]
 pub(super) struct NewFiles(Vec<PathBuf>);
-
-/// Who may read a new secret, beside root.
-pub(super) enum SecretAccess {
-    /// Only the user of this process.
-    Own,
-    /// Only the gate's user.
-    Gate(GateUser),
-    /// The owner of an existing file, and perhaps its group.
-    Like { uid: u32, group: Option<u32> },
-}
 
 impl NewFiles {
     /// Writes a secret as one line. It is private until it has its owner.
@@ -107,78 +96,6 @@ impl NewFiles {
 impl Drop for NewFiles {
     fn drop(&mut self) {
         self.0.iter().for_each(|path| drop(fs::remove_file(path)));
-    }
-}
-
-/// The rule for a new secret of the existing `config` in `path`. The gate must read it, but nobody who can't read the
-/// earlier ones.
-///
-/// It goes to the gate's user, if the files show that user. Otherwise it is like the most private of the earlier secrets,
-/// or like the configuration. It is never for all users.
-pub(super) fn secret_access(path: &Path, config: &Config) -> SecretAccess {
-    let earlier: Vec<&Path> = secret_files(config).collect();
-    // The marks may belong to a user who has never run the gate.
-    let is_trusted = |user: &GateUser| {
-        is_packaged(path)
-            || earlier.is_empty()
-            || earlier.iter().any(|file| user.can_read(file) == Some(true))
-    };
-    if let Some(user) = GateUser::of_files(path, config).filter(is_trusted) {
-        return SecretAccess::Gate(user);
-    }
-    let is_private = |(_, about): &(&Path, Metadata)| about.mode() & 0o004 == 0;
-    let secrets = earlier
-        .iter()
-        .filter_map(|file| Some((*file, file.metadata().ok()?)));
-    let readers = secrets
-        .filter(is_private)
-        .map(|(file, about)| (about.uid(), reading_group(file, &about)));
-    let most_private = readers.min_by_key(|(uid, group)| (group.is_some(), *uid == ROOT));
-    let like_configuration = || {
-        let about = path.metadata().ok()?;
-        // A user's own file may have its group by chance.
-        let is_for_group = about.uid() == ROOT && about.mode() & 0o004 == 0;
-        Some((about.uid(), reading_group(path, &about).filter(|_| is_for_group)))
-    };
-    let like = most_private.or_else(like_configuration);
-    like.map_or(SecretAccess::Own, |(uid, group)| SecretAccess::Like {
-        uid,
-        group,
-    })
-}
-
-/// Certificates are public, so they don't count.
-fn secret_files(config: &Config) -> impl Iterator<Item = &Path> {
-    let is_secret = |key: &str| {
-        ["password_file", "token_file", "key_file"]
-            .iter()
-            .any(|end| key.ends_with(end))
-    };
-    let values = config.shown.iter().filter(move |(key, _)| is_secret(key));
-    values.filter_map(|(_, value)| value.as_str().map(Path::new))
-}
-
-/// The file's group, if all its members can read the file.
-fn reading_group(path: &Path, about: &Metadata) -> Option<u32> {
-    let path = path.canonicalize().ok()?;
-    // With an ACL, the bits of the group are only a limit for its entries.
-    let has_acl = rustix::fs::getxattr(&path, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok();
-    let lets_in =
-        |folder: Metadata| folder.mode() & if folder.gid() == about.gid() { 0o010 } else { 0o001 } != 0;
-    let is_reached = path
-        .ancestors()
-        .skip(1)
-        .all(|folder| folder.metadata().is_ok_and(lets_in));
-    (about.mode() & 0o040 != 0 && !has_acl && is_reached).then(|| about.gid())
-}
-
-/// Refuses a new `text` for `path` with which the running gate could not start again.
-pub(super) fn refuse_unreadable(path: &Path, text: &str, config: &Config) -> Result<(), Failed> {
-    match Unreadable::find(path, text, config, path).filter(|unreadable| unreadable.is_certain) {
-        Some(unreadable) => Err(Failed::now(format!(
-            "{unreadable}. A new secret gets the owner of the earlier ones, or of the configuration. Nothing was written"
-        ))),
-        None => Ok(()),
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::file::{self, NewFiles};
-use super::{Before, checked};
+use super::{Before, checked, owner};
 use crate::cli::failed::Failed;
 use crate::cli::text::plain;
 use crate::setup::draft::Draft;
@@ -24,12 +24,12 @@ pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&Listener]) -> Res
         return Ok(());
     }
     let mut files = NewFiles::default();
-    let access = file::secret_access(path, &before.config);
+    let access = owner::secret_access(path, &before.config);
     for (path, secret) in &draft.secrets {
         files.add_secret(Path::new(path), secret, &access)?;
     }
     let text = file::changed(path, &before.text, &changes)?;
-    file::refuse_unreadable(path, &text, &checked(path, &text)?.0)?;
+    owner::refuse_unreadable(path, &text, &checked(path, &text)?.0)?;
     files.replace(path, &before.text, &text)?;
     files.keep();
     eprintln!(

@@ -3,6 +3,7 @@
 mod adding;
 mod file;
 mod migration;
+mod owner;
 mod trial;
 
 use std::collections::HashSet;
@@ -11,8 +12,9 @@ use std::path::{Path, PathBuf};
 
 use ipnet::IpNet;
 
-use self::file::{NewFiles, SecretAccess};
+use self::file::NewFiles;
 pub(super) use self::migration::migrate;
+use self::owner::SecretAccess;
 use super::failed::{Failed, print};
 use super::store::id;
 use super::text::plain;
@@ -97,7 +99,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     draft.marks_id = marks_id.as_ref().map(ToString::to_string);
     let mut files = NewFiles::default();
     let access = before.as_ref().map_or(SecretAccess::Own, |before| {
-        file::secret_access(output, &before.config)
+        owner::secret_access(output, &before.config)
     });
     for (path, secret) in &draft.secrets {
         files.add_secret(Path::new(path), secret, &access)?;
@@ -109,7 +111,7 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let (config, mut warnings) = checked(output, &text)?;
     if let Some(before) = &before {
         adding::refuse_shared_names(&before.config, &config)?;
-        file::refuse_unreadable(output, &text, &config)?;
+        owner::refuse_unreadable(output, &text, &config)?;
         warnings.retain(|new| before.warnings.iter().all(|old| old.message != new.message));
     }
     runtime.block_on(trial::run(&draft, &text))?;

@@ -1,0 +1,102 @@
+//! Who gets a new secret of an existing configuration. The gate often runs as another user than `init`.
+
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use crate::cli::failed::Failed;
+use crate::cli::gate_user::{GateUser, ROOT, Unreadable, is_packaged};
+use crate::gate::Config;
+
+/// Who may read a new secret, beside root.
+pub(super) enum SecretAccess {
+    /// Only the user of this process.
+    Own,
+    /// Only the gate's user.
+    Gate(GateUser),
+    /// The owner of an existing file, and perhaps its group.
+    Like { uid: u32, group: Option<u32> },
+}
+
+/// The rule for a new secret of the existing `config` in `path`. The gate must read it, but nobody who can't read the
+/// earlier ones.
+///
+/// It goes to the gate's user, if the files show that user. Otherwise it is like the most private of the earlier secrets,
+/// or like the configuration. It is never for all users.
+pub(super) fn secret_access(path: &Path, config: &Config) -> SecretAccess {
+    let earlier: Vec<&Path> = secret_files(config).collect();
+    // The marks may belong to a user who has never run the gate.
+    let is_trusted = |user: &GateUser| {
+        is_packaged(path)
+            || earlier.is_empty()
+            || earlier.iter().any(|file| user.can_read(file) == Some(true))
+    };
+    if let Some(user) = GateUser::of_files(path, config).filter(is_trusted) {
+        return SecretAccess::Gate(user);
+    }
+    let is_private = |(_, about): &(&Path, Metadata)| about.mode() & ALL_READ == 0;
+    let secrets = earlier
+        .iter()
+        .filter_map(|file| Some((*file, file.metadata().ok()?)));
+    let readers = secrets
+        .filter(is_private)
+        .map(|(file, about)| (about.uid(), reading_group(file, &about)));
+    let most_private = readers.min_by_key(|(uid, group)| (group.is_some(), *uid == ROOT));
+    let like_configuration = || {
+        let about = path.metadata().ok()?;
+        // A user's own file may have its group by chance.
+        let is_for_group = about.uid() == ROOT && about.mode() & ALL_READ == 0;
+        Some((about.uid(), reading_group(path, &about).filter(|_| is_for_group)))
+    };
+    let like = most_private.or_else(like_configuration);
+    like.map_or(SecretAccess::Own, |(uid, group)| SecretAccess::Like {
+        uid,
+        group,
+    })
+}
+
+/// Certificates are public, so they don't count.
+fn secret_files(config: &Config) -> impl Iterator<Item = &Path> {
+    let is_secret = |key: &str| {
+        ["password_file", "token_file", "key_file", "referer_file"]
+            .iter()
+            .any(|end| key.ends_with(end))
+    };
+    let values = config.shown.iter().filter(move |(key, _)| is_secret(key));
+    values.filter_map(|(_, value)| value.as_str().map(Path::new))
+}
+
+/// The file's group, if all its members can read the file.
+fn reading_group(path: &Path, about: &Metadata) -> Option<u32> {
+    let path = path.canonicalize().ok()?;
+    // With an ACL, the bits of the group are only a limit for its entries.
+    let has_acl = rustix::fs::getxattr(&path, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok();
+    let lets_in = |folder: Metadata| {
+        let bit = if folder.gid() == about.gid() {
+            GROUP_ENTERS
+        } else {
+            ALL_ENTER
+        };
+        folder.mode() & bit != 0
+    };
+    let is_reached = path
+        .ancestors()
+        .skip(1)
+        .all(|folder| folder.metadata().is_ok_and(lets_in));
+    (about.mode() & GROUP_READS != 0 && !has_acl && is_reached).then(|| about.gid())
+}
+
+/// Refuses a new `text` for `path` with which the running gate could not start again.
+pub(super) fn refuse_unreadable(path: &Path, text: &str, config: &Config) -> Result<(), Failed> {
+    match Unreadable::find(path, text, config, path).filter(|unreadable| unreadable.is_certain) {
+        Some(unreadable) => Err(Failed::now(format!(
+            "{unreadable}. A new secret gets the owner of the earlier ones, or of the configuration. Nothing was written"
+        ))),
+        None => Ok(()),
+    }
+}
+
+const GROUP_READS: u32 = 0o040;
+const GROUP_ENTERS: u32 = 0o010;
+const ALL_READ: u32 = 0o004;
+const ALL_ENTER: u32 = 0o001;
