@@ -2,9 +2,12 @@
 //! those of a gate. Both get the keys of a role from `source.rs`.
 
 mod answer;
+mod file;
+mod ini;
 mod job;
 mod process;
 mod profile;
+mod profile_error;
 mod role;
 mod source;
 mod web_identity;
@@ -36,8 +39,8 @@ pub(crate) struct Keys {
 }
 
 impl Keys {
-    /// The job's keys. `region` is the bucket's region, if the store has named it. An error means that the job has a
-    /// role, but gets no keys for it.
+    /// The job's keys. `region` is the bucket's region, if the store has named it. An error means that the job
+    /// may have keys, but they can't be read or fetched.
     pub async fn find(region: Option<&str>) -> Result<Option<Keys>, KeysError> {
         match Job::of_process().find()? {
             Some(Found::Fixed(credentials)) => Ok(Some(Keys::new(credentials, region, None))),
@@ -46,12 +49,16 @@ impl Keys {
         }
     }
 
-    /// The job's keys if they stand in a variable or a file. It asks no source.
+    /// The job's keys if they stand in a variable or a file. It asks no source. This is for a login at a gate, which refuses
+    /// wrong keys. So it also takes files that botocore refuses: the job may use another SDK.
     pub fn find_fixed(region: Option<&str>) -> Option<Keys> {
-        match Job::of_process().find() {
-            Ok(Some(Found::Fixed(credentials))) => Some(Keys::new(credentials, region, None)),
-            Ok(Some(Found::Role(_)) | None) | Err(_) => None,
-        }
+        let job = Job::of_process();
+        let credentials = match job.find() {
+            Ok(Some(Found::Fixed(credentials))) => Some(credentials),
+            Ok(Some(Found::Role(_)) | None) => None,
+            Err(_) => job.guess_fixed(),
+        };
+        credentials.map(|credentials| Keys::new(credentials, region, None))
     }
 
     /// Whether the job has keys or a role. It asks no source.

@@ -13,6 +13,7 @@ mod lock_down;
 mod moving_names;
 mod other_stores;
 mod paused_upload;
+mod profiles;
 mod roles;
 mod same_data;
 mod second_job;

@@ -1,13 +1,19 @@
-//! Finds the job's keys in the order of the AWS tools: the variables, a web identity, the file `credentials`, a
-//! `credential_process`, and the file `config`. No metadata address is asked.
+//! Finds the job's keys in the order of botocore: the variables, a web identity, the file `credentials`, a
+//! `credential_process`, the file `config`, and the files of boto 2. No metadata address is asked.
+//!
+//! If botocore would take them from another source, that is an error. Other keys, or none, would give a gate that checks
+//! the wrong login, or none.
 
 use std::time::SystemTime;
 
 use aws_credential_types::Credentials;
 use parking_lot::Mutex;
 
+use super::file::AwsFile;
+use super::ini::Values;
 use super::process::{Messages, split_words};
-use super::profile::Profile;
+use super::profile::{ACCESS_KEY, Profile, SECRET_KEY};
+use super::profile_error::ProfileError;
 use super::source::{ATTEMPT_MAX, KeysError, Source};
 use super::web_identity::{StsUrl, WebIdentity};
 use crate::endpoint::variable;
@@ -33,20 +39,99 @@ impl Job {
         }
     }
 
+    /// `None` only if nothing suggests that the job has keys.
     pub(super) fn find(&self) -> Result<Option<Found>, KeysError> {
-        if let Some(keys) = fixed(|key| (self.variable)(&key.to_uppercase())) {
-            return Ok(Some(keys));
+        if let Some(keys) = self.in_variables() {
+            return Ok(Some(Found::Fixed(keys)));
+        }
+        // Without the access key, botocore ignores the secret.
+        if (self.variable)("AWS_ACCESS_KEY_ID").is_some() {
+            return Err(ProfileError::HalfPairInVariables.into());
+        }
+        self.profile.check()?;
+        if let Some(found) = self.in_profile()? {
+            return Ok(Some(found));
+        }
+        self.refuse_variable(&["AWS_CREDENTIAL_FILE"])?;
+        if let Some(keys) = self.in_boto_files()? {
+            return Ok(Some(Found::Fixed(keys)));
+        }
+        self.check_no_keys()?;
+        Ok(None)
+    }
+
+    /// The keys that another SDK may find where [`Job::find`] fails.
+    pub(super) fn guess_fixed(&self) -> Option<Credentials> {
+        let has_role = self
+            .get("AWS_WEB_IDENTITY_TOKEN_FILE", "web_identity_token_file")
+            .is_some();
+        let mut sections = self.profile.in_any_form().filter(|_| !has_role);
+        sections.find_map(|values| fixed(|key| values.get(key).cloned()))
+    }
+
+    fn in_variables(&self) -> Option<Credentials> {
+        fixed(|key| (self.variable)(&key.to_uppercase()))
+    }
+
+    fn in_profile(&self) -> Result<Option<Found>, KeysError> {
+        let profile = &self.profile;
+        if profile.get("role_arn").is_some() && profile.get("web_identity_token_file").is_none() {
+            self.refuse_key(&["source_profile", "credential_source"])?;
         }
         if let Some(identity) = self.web_identity()? {
             return Ok(Some(Found::Role(Source::WebIdentity(identity))));
         }
-        match self.profile.get("credential_process") {
-            Some(line) if self.profile.get_shared("aws_access_key_id").is_none() => {
-                let words = split_words(&line).ok_or(KeysError::Line)?;
-                Ok(Some(Found::Role(Source::Process(words))))
-            }
-            Some(_) | None => Ok(fixed(|key| self.profile.get(key))),
+        self.refuse_key(&["role_arn", "sso_account_id", "sso_role_name"])?;
+        if let Some(keys) = in_section(&profile.credentials, profile.name(), profile.in_credentials())? {
+            return Ok(Some(Found::Fixed(keys)));
         }
+        self.refuse_key(&["login_session"])?;
+        if let Some(line) = profile.get("credential_process") {
+            let words = split_words(&line).ok_or(KeysError::Line)?;
+            return Ok(Some(Found::Role(Source::Process(words))));
+        }
+        Ok(in_section(&profile.config, profile.name(), profile.in_config())?.map(Found::Fixed))
+    }
+
+    /// The files of boto 2, which botocore still reads.
+    fn in_boto_files(&self) -> Result<Option<Credentials>, ProfileError> {
+        let usual = || vec!["/etc/boto.cfg".into(), "~/.boto".into()];
+        for path in (self.variable)("BOTO_CONFIG").map_or_else(usual, |path| vec![path]) {
+            let file = AwsFile::at(path.into());
+            file.check()?;
+            let values = file.ini.values(|heading| heading == BOTO_SECTION);
+            if let Some(keys) = in_section(&file, BOTO_SECTION, values)? {
+                return Ok(Some(keys));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Looks for signs of keys after none were found.
+    fn check_no_keys(&self) -> Result<(), ProfileError> {
+        self.refuse_variable(&[
+            "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+            "AWS_CONTAINER_CREDENTIALS_FULL_URI",
+        ])?;
+        self.refuse_key(&["sso_session", "sso_start_url"])?;
+        if (self.variable)("AWS_SECRET_ACCESS_KEY").is_some() {
+            return Err(ProfileError::HalfPairInVariables);
+        }
+        if self.profile.get(SECRET_KEY).is_some() {
+            let place = format!("the profile {:?}", self.profile.name());
+            return Err(ProfileError::HalfPair { place });
+        }
+        self.profile.check_no_keys()
+    }
+
+    fn refuse_key(&self, keys: &[&'static str]) -> Result<(), ProfileError> {
+        let found = keys.iter().find(|key| self.profile.get(key).is_some());
+        found.map_or(Ok(()), |key| Err(ProfileError::Unsupported(key)))
+    }
+
+    fn refuse_variable(&self, names: &[&'static str]) -> Result<(), ProfileError> {
+        let found = names.iter().find(|name| (self.variable)(name).is_some());
+        found.map_or(Ok(()), |name| Err(ProfileError::Unsupported(name)))
     }
 
     pub(super) fn region(&self) -> String {
@@ -111,24 +196,70 @@ pub(super) async fn keys_of(source: Source) -> Result<Credentials, KeysError> {
     Ok(keys)
 }
 
-fn fixed(get: impl Fn(&str) -> Option<String>) -> Option<Found> {
-    Some(Found::Fixed(Credentials::new(
-        get("aws_access_key_id")?,
-        get("aws_secret_access_key")?,
-        get("aws_session_token"),
+/// All keys come from one section. The access key decides whether it has any.
+fn in_section(
+    file: &AwsFile,
+    name: &str,
+    values: Option<Values>,
+) -> Result<Option<Credentials>, ProfileError> {
+    let Some(values) = values.filter(|values| values.contains_key(ACCESS_KEY)) else {
+        return Ok(None);
+    };
+    let place = format!("the profile {name:?} of {}", file.path.display());
+    let Some(keys) = fixed(|key| values.get(key).filter(|value| !value.is_empty()).cloned()) else {
+        return Err(ProfileError::HalfPair { place });
+    };
+    // A secret may have any sign, and the store refuses a wrong one.
+    let access = keys.access_key_id();
+    if access.contains(['"', '\'', '\n'])
+        || access
+            .split_whitespace()
+            .skip(1)
+            .any(|word| word.starts_with(['#', ';']))
+    {
+        return Err(ProfileError::NotPlain {
+            key: ACCESS_KEY,
+            place,
+        });
+    }
+    if keys.secret_access_key().contains('\n') {
+        return Err(ProfileError::NotPlain {
+            key: SECRET_KEY,
+            place,
+        });
+    }
+    Ok(Some(keys))
+}
+
+fn fixed(get: impl Fn(&str) -> Option<String>) -> Option<Credentials> {
+    let token = get("aws_security_token").or_else(|| get("aws_session_token"));
+    Some(Credentials::new(
+        get(ACCESS_KEY)?,
+        get(SECRET_KEY)?,
+        token,
         None,
         "job",
-    )))
+    ))
 }
+
+const BOTO_SECTION: &str = "Credentials";
 
 #[cfg(test)]
 mod tests {
-    use super::{Found, Job, Profile};
+    use super::super::ini::Ini;
+    use super::{AwsFile, Found, Job, Profile};
+
+    fn file(text: &str) -> AwsFile {
+        let mut file = AwsFile::default();
+        file.ini = Ini::read(text);
+        file
+    }
 
     fn found(variable: fn(&str) -> Option<String>, shared: &str, config: &str) -> String {
         let profile = Profile {
-            name: "job".into(),
-            files: [format!("[job]\n{shared}"), format!("[profile job]\n{config}")],
+            names: [Some("job".into()), None],
+            credentials: file(&format!("[job]\n{shared}")),
+            config: file(&format!("[profile job]\n{config}")),
         };
         match (Job { variable, profile }).find() {
             Ok(Some(Found::Fixed(keys))) => keys.access_key_id().to_owned(),
@@ -150,7 +281,7 @@ mod tests {
         assert_eq!(found(|_| None, KEYS, process), "file");
         assert_eq!(found(|_| None, "", process), "credential_process a b");
         assert_eq!(found(|_| None, "", KEYS), "file");
-        assert_eq!(found(|_| None, "", "role_arn = r"), "nothing");
+        assert!(found(|_| None, KEYS, "role_arn = r").contains("by role_arn"));
         assert!(found(|_| None, KEYS, "web_identity_token_file = t").contains("AWS_ROLE_ARN"));
     }
 

@@ -1,73 +1,106 @@
-//! The job's profile in the files of the AWS tools.
+//! The job's profile in the files of the AWS tools, chosen as botocore does.
 
-use std::fs;
-use std::path::PathBuf;
-
-use crate::endpoint::{variable, variable_os};
+use super::file::AwsFile;
+use super::ini::{Values, nested};
+use super::process::split_words;
+use super::profile_error::ProfileError;
+use crate::endpoint::variable;
 
 /// It has no `Debug`, because the files have secrets.
 pub(super) struct Profile {
-    pub(super) name: String,
-    /// The texts of `credentials` and `config`. A file that can't be read is empty.
-    pub(super) files: [String; 2],
+    /// The values of `AWS_PROFILE` and `AWS_DEFAULT_PROFILE`.
+    pub(super) names: [Option<String>; 2],
+    pub(super) credentials: AwsFile,
+    pub(super) config: AwsFile,
 }
 
 impl Profile {
     pub(super) fn of_job() -> Profile {
-        let read = |(name, file)| {
-            let usual = || Some(PathBuf::from(variable_os("HOME")?).join(".aws").join(file));
-            fs::read_to_string(variable_os(name).map(PathBuf::from).or_else(usual)?).ok()
-        };
         Profile {
-            name: variable("AWS_PROFILE").unwrap_or_else(|| "default".into()),
-            files: FILES.map(|file| read(file).unwrap_or_default()),
+            names: ["AWS_PROFILE", "AWS_DEFAULT_PROFILE"].map(variable),
+            credentials: AwsFile::find("AWS_SHARED_CREDENTIALS_FILE", "~/.aws/credentials"),
+            config: AwsFile::find("AWS_CONFIG_FILE", "~/.aws/config"),
         }
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<String> {
-        self.files.iter().find_map(|text| self.get_in(text, key))
+    pub(super) fn name(&self) -> &str {
+        self.names.iter().flatten().next().map_or(DEFAULT, String::as_str)
     }
 
-    /// A value of the file `credentials`.
-    pub(super) fn get_shared(&self, key: &str) -> Option<String> {
-        self.get_in(&self.files[0], key)
+    /// Fails unless the AWS tools find this very profile, and all of it was read.
+    pub(super) fn check(&self) -> Result<(), ProfileError> {
+        self.credentials.check()?;
+        self.config.check()?;
+        match &self.names {
+            [Some(one), Some(other)] if one != other => Err(ProfileError::TwoNames),
+            [None, None] => Ok(()),
+            _ if self.in_credentials().or_else(|| self.in_config()).is_some() => Ok(()),
+            _ => Err(ProfileError::NoProfile {
+                name: self.name().to_owned(),
+                credentials: self.credentials.path.clone(),
+                config: self.config.path.clone(),
+            }),
+        }
+    }
+
+    /// For a profile without keys. Fails if the user has probably meant it to have some.
+    pub(super) fn check_no_keys(&self) -> Result<(), ProfileError> {
+        for file in [&self.credentials, &self.config] {
+            file.check_exists()?;
+            if let Some(section) = file.ini.first_with(ACCESS_KEY) {
+                return Err(ProfileError::KeysElsewhere {
+                    name: self.name().to_owned(),
+                    path: file.path.clone(),
+                    line: section.line,
+                });
+            }
+        }
+        Ok(())
+    }
+
+    /// A value of either file. An empty one counts as none.
+    pub(super) fn get(&self, key: &str) -> Option<String> {
+        let mut sections = [self.in_credentials(), self.in_config()].into_iter().flatten();
+        sections
+            .find_map(|mut values| values.remove(key))
+            .filter(|value| !value.is_empty())
+    }
+
+    pub(super) fn in_credentials(&self) -> Option<Values> {
+        self.credentials.ini.values(|heading| heading == self.name())
+    }
+
+    pub(super) fn in_config(&self) -> Option<Values> {
+        let name = self.name();
+        let fits =
+            |heading: &str| heading == DEFAULT && name == DEFAULT || is_heading(heading, "profile", name);
+        self.config.ini.values(fits)
+    }
+
+    /// Its sections under both forms of a heading, as some other SDKs read them.
+    pub(super) fn in_any_form(&self) -> impl Iterator<Item = Values> {
+        let fits = |heading: &str| heading == self.name() || is_heading(heading, "profile", self.name());
+        let files = [&self.credentials, &self.config].into_iter();
+        files.filter_map(move |file| file.ini.values(fits))
     }
 
     /// The address of STS in the section that the key `services` names.
     pub(super) fn sts_url(&self) -> Option<String> {
-        let heading = format!("[services {}]", self.get("services")?);
-        value(&self.files[1], &[heading], Some("sts"), "endpoint_url")
-    }
-
-    fn get_in(&self, text: &str, key: &str) -> Option<String> {
-        let headings = [format!("[{}]", self.name), format!("[profile {}]", self.name)];
-        value(text, &headings, None, key)
+        let name = self.get("services")?;
+        let services = self
+            .config
+            .ini
+            .values(|heading| is_heading(heading, "services", &name))?;
+        nested(services.get("sts")?, "endpoint_url").map(str::to_owned)
     }
 }
 
-/// A key without a value begins a group, and the lines that are indented deeper belong to it.
-fn value(text: &str, headings: &[String], group: Option<&str>, key: &str) -> Option<String> {
-    let section = text
-        .lines()
-        .skip_while(|line| !headings.iter().any(|heading| heading == line.trim()))
-        .skip(1)
-        .take_while(|line| !line.trim().starts_with('['))
-        .filter(|line| !line.trim().starts_with(['#', ';']));
-    let mut open = None;
-    for (name, value) in section.filter_map(|line| line.split_once('=')) {
-        let depth = name.len() - name.trim_start().len();
-        open = open.filter(|(_, outer)| depth > *outer);
-        if value.trim().is_empty() {
-            open = open.or(Some((name.trim(), depth)));
-        } else if name.trim() == key && open.map(|(name, _)| name) == group {
-            return Some(value.trim().to_owned());
-        }
-    }
-    None
+/// Whether a heading is `KIND NAME`. The name may stand in quotes.
+fn is_heading(heading: &str, kind: &str, name: &str) -> bool {
+    heading.starts_with(kind)
+        && split_words(heading).is_some_and(|words| words.len() == 2 && words[1] == name)
 }
 
-/// The files in `~/.aws`, each with the variable that names another place for it.
-const FILES: [(&str, &str); 2] = [
-    ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
-    ("AWS_CONFIG_FILE", "config"),
-];
+pub(super) const ACCESS_KEY: &str = "aws_access_key_id";
+pub(super) const SECRET_KEY: &str = "aws_secret_access_key";
+const DEFAULT: &str = "default";

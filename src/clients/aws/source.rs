@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::answer::Cause;
 use super::process::{self, Messages};
+use super::profile_error::ProfileError;
 use super::web_identity::WebIdentity;
 
 #[derive(Clone, PartialEq, Eq)]
@@ -30,6 +31,8 @@ pub(crate) enum KeysError {
     StsUrl(&'static str),
     #[error("credential_process in the job's profile is empty, or has a quote or a backslash without an end")]
     Line,
+    #[error(transparent)]
+    Profile(Box<ProfileError>),
 }
 
 /// How long a source may take.
@@ -70,6 +73,12 @@ impl fmt::Display for Source {
 impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Display::fmt(self, f)
+    }
+}
+
+impl From<ProfileError> for KeysError {
+    fn from(error: ProfileError) -> KeysError {
+        KeysError::Profile(Box::new(error))
     }
 }
 

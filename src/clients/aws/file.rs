@@ -1,0 +1,101 @@
+//! Finds and reads one file of the AWS tools.
+
+use std::ffi::OsString;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use super::ini::Ini;
+use super::profile_error::ProfileError;
+use crate::endpoint::{variable, variable_os};
+
+/// A file that is missing or can't be read is empty.
+#[derive(Default)]
+pub(super) struct AwsFile {
+    pub path: PathBuf,
+    pub ini: Ini,
+    /// The variable that has named it, if it doesn't exist.
+    missed_by: Option<&'static str>,
+    unread: Option<ErrorKind>,
+}
+
+impl AwsFile {
+    /// The file that this variable names, or else the `usual` one.
+    pub fn find(variable: &'static str, usual: &str) -> AwsFile {
+        let named = variable_os(variable);
+        let mut file = AwsFile::at(named.clone().unwrap_or_else(|| usual.into()));
+        file.missed_by = named.filter(|_| !file.path.exists()).map(|_| variable);
+        file
+    }
+
+    pub fn at(written: OsString) -> AwsFile {
+        let path = expanded(written);
+        let text = text_of(&path);
+        AwsFile {
+            ini: text.as_deref().map(Ini::read).unwrap_or_default(),
+            unread: text.err().map(|error| error.kind()),
+            missed_by: None,
+            path,
+        }
+    }
+
+    /// Fails if the file may have settings that were not read.
+    pub fn check(&self) -> Result<(), ProfileError> {
+        let path = self.path.clone();
+        match (self.unread, self.ini.fault) {
+            (Some(ErrorKind::InvalidData), _) => Err(ProfileError::NoText { path }),
+            (Some(cause), _) => Err(ProfileError::Unread { path, cause }),
+            (None, Some((line, fault))) => Err(ProfileError::Syntax { path, line, fault }),
+            (None, None) => Ok(()),
+        }
+    }
+
+    /// Fails if a variable names the file, and it doesn't exist.
+    pub fn check_exists(&self) -> Result<(), ProfileError> {
+        let path = self.path.clone();
+        self.missed_by
+            .map_or(Ok(()), |variable| Err(ProfileError::Missing { variable, path }))
+    }
+}
+
+fn text_of(path: &Path) -> io::Result<String> {
+    match fs::read_to_string(path) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
+            Ok(String::new())
+        }
+        text => text,
+    }
+}
+
+/// botocore replaces `$NAME`, `${NAME}` and `~/`, because cron and systemd don't.
+fn expanded(written: OsString) -> PathBuf {
+    let path = PathBuf::from(
+        written
+            .to_str()
+            .map(with_variables)
+            .map_or(written, OsString::from),
+    );
+    match (path.strip_prefix("~"), std::env::home_dir()) {
+        (Ok(rest), Some(home)) => home.join(rest),
+        _ => path,
+    }
+}
+
+/// A variable that is not set stays as it is written.
+fn with_variables(text: &str) -> String {
+    let replaced = |after_dollar: &str| {
+        let (name, rest) = match after_dollar.strip_prefix('{') {
+            Some(braced) => braced.split_once('}')?,
+            None => {
+                let end = after_dollar.find(|sign: char| !sign.is_ascii_alphanumeric() && sign != '_');
+                after_dollar.split_at(end.unwrap_or(after_dollar.len()))
+            }
+        };
+        Some(variable(name)? + rest)
+    };
+    let mut parts = text.split('$');
+    let start = parts.next().unwrap_or_default().to_owned();
+    parts.fold(start, |whole, part| {
+        whole + &replaced(part).unwrap_or_else(|| format!("${part}"))
+    })
+}
