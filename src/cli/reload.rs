@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::admin_client::AdminOptions;
+use super::admin_client::{AdminOptions, Client};
 use super::failed::{Failed, print};
 use super::text::plain;
+use crate::server::summary;
 
 /// The arguments of `fencegate reload`.
 #[derive(clap::Args)]
@@ -27,6 +28,7 @@ pub(super) struct Arguments {
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let order = json!({ "forget_old_names": arguments.forget_old_names });
     let client = arguments.admin.client()?;
+    let before = configuration(&client);
     let reply = client.call("POST", "/api/v1/config/reload", Some(order), TIME_LIMIT)?;
     if reply.status == 422 {
         return Err(Failed::wrong(format!(
@@ -34,7 +36,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
             reply.value["detail"].as_str().unwrap_or_default()
         )));
     }
-    print(&report(&reply.error_for_status()?.value))?;
+    let reloaded = reply.error_for_status()?.value;
+    print(&report(&reloaded, &before, &configuration(&client)))?;
     if arguments.forget_old_names {
         print("requests are now fenced only under the present names of their resources")?;
     }
@@ -49,17 +52,28 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
 /// The gate looks through all stored marks, which takes seconds if there are millions.
 const TIME_LIMIT: Duration = Duration::from_secs(60);
 
-fn report(reloaded: &Value) -> String {
+/// The configuration in use only serves for the summary, so a reload doesn't wait long for it.
+const SUMMARY_TIME_LIMIT: Duration = Duration::from_secs(5);
+
+/// Null if the gate doesn't show it.
+fn configuration(client: &Client) -> Value {
+    let reply = client.call("GET", "/api/v1/config", None, SUMMARY_TIME_LIMIT);
+    let shown = reply.ok().filter(|reply| reply.status == 200);
+    shown.map(|reply| reply.value).unwrap_or_default()
+}
+
+fn report(reloaded: &Value, before: &Value, after: &Value) -> String {
     let texts = |key: &str| -> Vec<String> {
         let texts = reloaded[key].as_array().into_iter().flatten();
         texts.filter_map(Value::as_str).map(plain).collect()
     };
-    let changed = texts("changed").join(", ");
+    let changed = texts("changed");
     let mut lines = vec![if changed.is_empty() {
         let file = plain(reloaded["file"].as_str().unwrap_or("its configuration"));
         format!("the gate has read {file} again; nothing has changed in it")
     } else {
-        format!("new requests use the new configuration; changed: {changed}")
+        let summary = plain(&summary(&changed, before, after));
+        format!("new requests use the new configuration; {summary}")
     }];
     if let Some(ended @ 1..) = reloaded["ended_sessions"].as_u64() {
         let sessions = if ended == 1 { "session" } else { "sessions" };

@@ -35,6 +35,7 @@ mod signals;
 mod stop;
 mod store;
 mod succession;
+mod summary;
 mod systemd;
 mod tenure;
 
@@ -51,6 +52,7 @@ use self::running::Running;
 use self::signals::Signals;
 pub(crate) use self::store::check_folder;
 pub use self::store::settings;
+pub(crate) use self::summary::summary;
 use self::systemd::Systemd;
 use crate::config::{self, Store};
 use crate::decide::owner::GRACE;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::succession::{replaced_by, with_successors};
+use super::summary::summary;
 use crate::config::{Store, means_the_same};
 use crate::decide::rules::{FenceIndex, Fenced, Kinds, Misfits, Mode};
 use crate::gate::Config;
@@ -75,7 +76,7 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
     if changed.is_empty() {
         return vec!["nothing differs".to_owned()];
     }
-    let mut lines = vec![format!("changed: {}", changed.join(", "))];
+    let mut lines = vec![summary(&changed, &before.as_json(), &after.as_json())];
     let refused = check_fixed(&changed, &after.store)
         .err()
         .into_iter()

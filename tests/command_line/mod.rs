@@ -21,6 +21,7 @@ mod listing;
 mod one_harness;
 mod patterns;
 mod released;
+mod reload_summary;
 mod running_gate;
 mod schema;
 mod scripts;
