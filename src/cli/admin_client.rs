@@ -71,7 +71,7 @@ impl AdminOptions {
                 token: None,
             },
             (None, Some(path)) => find::gate_of(path, self.token_file.is_some())?,
-            (None, None) => find::usual_gate(),
+            (None, None) => find::usual_gate(self.token_file.is_some()),
         };
         let token = match &self.token_file {
             Some(path) => {

@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
+use crate::harness::backends::Namespace;
 use crate::harness::gate::{Gate, Pki, Setup, Stub, program, put, start_with, wait_until};
 use crate::harness::ports::free_port;
 
@@ -121,6 +122,31 @@ fn of_two_gates_from_one_file_the_file_must_name_one() {
     for gate in &gates {
         assert_ends(&run(&["health"], &shared.file()), 2, &gate.admin.to_string());
     }
+}
+
+#[test]
+fn bare_commands_find_a_gate_at_the_usual_port_of_all_addresses() {
+    Namespace::run(|_| {
+        let pki = Pki::new();
+        let (_stub, mut gate) = start_with_token(&pki);
+        gate.stop();
+        let (file, text, log) = (file_of(&gate), text_of(&gate), pki.path("log"));
+        for bind in [":9901", "0.0.0.0:9901", "[::]:9901"] {
+            fs::write(&file, text.replace(&format!("127.0.0.1:{}", gate.admin), bind)).unwrap();
+            let mut serve = command(&["serve"], &file);
+            serve
+                .current_dir(&gate.folder)
+                .stderr(fs::File::create(&log).unwrap());
+            let child = serve.spawn().unwrap();
+            let _gate = Started { child, admin: 9901 };
+            wait_until("the start", || {
+                fs::read_to_string(&log).unwrap().contains(" ready ")
+            });
+            for words in [&["reload"][..], &["fences", "list"], &["health", "--ready"]] {
+                assert_ends(&Command::new(program()).args(words).output().unwrap(), 0, "");
+            }
+        }
+    });
 }
 
 /// A folder with one configuration for several gates.

@@ -1,7 +1,7 @@
 //! Finds the gate that `-c FILE` means: the one that was started with this file. The file's text only counts if
 //! there is no [`Note`] of such a gate, or if there are several.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 
 use crate::base::Secret;
@@ -16,11 +16,8 @@ pub(super) struct Found {
     pub(super) token: Option<Secret>,
 }
 
-/// Any user can leave a note. So `has_own_token` leaves out the notes of other users: they must not decide where
-/// this token is sent.
 pub(super) fn gate_of(file: &Path, has_own_token: bool) -> Result<Found, Failed> {
-    let mut notes = Note::all();
-    notes.retain(|note| !(has_own_token && note.is_of_another_user));
+    let notes = usable_notes(has_own_token);
     let started = started_with(file, &notes);
     if let [note] = started[..] {
         return Ok(Found::in_note(note));
@@ -50,16 +47,37 @@ pub(in crate::cli) fn process_of(file: &Path) -> Option<PathBuf> {
     Some(started_with(file, &Note::all()).first()?.process.clone())
 }
 
-/// The gate at the default admin address. Its own user and root get its token from its note.
-pub(super) fn usual_gate() -> Found {
-    let bind = SocketAddr::from((Ipv4Addr::LOCALHOST, 9901));
-    let note = Note::all()
+/// The gate at the default admin address, or at that port of all addresses. Its own user and root get its token from
+/// its note.
+pub(super) fn usual_gate(has_own_token: bool) -> Found {
+    let notes = usable_notes(has_own_token);
+    let at = |ip: IpAddr| {
+        notes
+            .iter()
+            .find(|note| note.bind == SocketAddr::new(ip, USUAL_PORT))
+    };
+    let hosts = [
+        Ipv4Addr::LOCALHOST.into(),
+        Ipv4Addr::UNSPECIFIED.into(),
+        Ipv6Addr::UNSPECIFIED.into(),
+        Ipv6Addr::LOCALHOST.into(),
+    ];
+    let without_note = || Found {
+        url: format!("{}:{USUAL_PORT}", Ipv4Addr::LOCALHOST),
+        token: None,
+    };
+    hosts
         .into_iter()
-        .find(|note| note.bind == bind && !note.has_tls);
-    Found {
-        url: bind.to_string(),
-        token: note.and_then(|note| Found::in_note(&note).token),
-    }
+        .find_map(at)
+        .map_or_else(without_note, Found::in_note)
+}
+
+/// Any user can leave a note. So `has_own_token` leaves out the notes of other users: they must not decide where
+/// this token is sent.
+fn usable_notes(has_own_token: bool) -> Vec<Note> {
+    let mut notes = Note::all();
+    notes.retain(|note| !(has_own_token && note.is_of_another_user));
+    notes
 }
 
 impl Found {
@@ -118,8 +136,14 @@ fn local_url(bind: SocketAddr, has_tls: bool) -> String {
     let scheme = if has_tls { "https" } else { "http" };
     let ip: IpAddr = match bind.ip() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        // A container may have no address of IPv6. Such a socket then still takes IPv4.
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => match UdpSocket::bind((Ipv6Addr::LOCALHOST, 0)) {
+            Ok(_) => Ipv6Addr::LOCALHOST.into(),
+            Err(_) => Ipv4Addr::LOCALHOST.into(),
+        },
         ip => ip,
     };
     format!("{scheme}://{}", SocketAddr::new(ip, bind.port()))
 }
+
+const USUAL_PORT: u16 = 9901;

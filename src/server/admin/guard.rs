@@ -102,7 +102,7 @@ fn check_token(request: &Request, token: &Secret) -> Result<(), Problem> {
     Err(Problem::new(
         StatusCode::UNAUTHORIZED,
         "unauthorized",
-        "send the token of admin.token_file, as Authorization: Bearer TOKEN (fencegate fences: -c FILE or --token-file FILE)",
+        "send the token of admin.token_file, as Authorization: Bearer TOKEN (fencegate's commands: -c FILE or --token-file FILE)",
     ))
 }
 
