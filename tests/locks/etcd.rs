@@ -19,6 +19,38 @@ fn a_new_role_ends_no_job_no_barrier_and_no_confirmation() {
 }
 
 #[test]
+fn a_variable_for_tls_without_an_effect_gets_a_warning() {
+    let etcd = Etcd::one();
+    let hold = |scheme: &str, name: &str, value: &str| {
+        let url = etcd.endpoint(0).replace("http", scheme) + "/nightly";
+        // This member has no TLS, so that attempt can only fail.
+        let wait = if scheme == "etcds" { "100ms" } else { "20s" };
+        let mut hold = Command::new(program());
+        hold.args(["hold", "--no-via", "--wait", wait, "--lock", &url, "--", "true"]);
+        let output = hold.env(name, value).output().unwrap();
+        let warns = String::from_utf8_lossy(&output.stderr).contains(name);
+        (output.status.success(), warns)
+    };
+    for (name, value, warns) in [
+        ("ETCDCTL_CACERT", "ca.pem", true),
+        ("ETCDCTL_CERT", "job.pem", true),
+        ("ETCDCTL_KEY", "job.key", true),
+        ("ETCDCTL_INSECURE_TRANSPORT", "false", true),
+        ("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "true", true),
+        ("ETCDCTL_INSECURE_TRANSPORT", "true", false),
+        ("ETCDCTL_CACERT", "", false),
+    ] {
+        assert_eq!(hold("etcd", name, value), (true, warns), "{name}={value}");
+    }
+    for (name, value) in [
+        ("ETCDCTL_CERT", "/dev/null"),
+        ("ETCDCTL_INSECURE_SKIP_TLS_VERIFY", "1"),
+    ] {
+        assert_eq!(hold("etcds", name, value), (false, true), "{name}");
+    }
+}
+
+#[test]
 fn a_release_outlasts_a_moment_without_etcd() {
     let etcd = Etcd::one();
     let port = etcd.endpoint(0).rsplit(':').next().unwrap().parse().unwrap();

@@ -17,6 +17,7 @@ use super::super::warnings::warn;
 use super::super::{Trouble, variable};
 use super::errors::{etcd_says, is_lease_gone};
 use super::risks;
+use super::unused_variables;
 use super::url_error::EtcdUrlError;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
@@ -32,6 +33,8 @@ pub(super) struct Cluster {
     /// Files that can't be used fail each question. They don't keep a gate from starting.
     tls: Option<Result<ClientTls, Unfit>>,
     has_user: bool,
+    /// They wait for the first connection, because a gate reads its URLs before it has a log.
+    warnings: Vec<String>,
     /// How many connections were made.
     connections: Cell<u64>,
     last_connection: Cell<u64>,
@@ -78,6 +81,10 @@ impl Cluster {
             "etcd" => return Err(EtcdUrlError::FilesWithoutTls),
             _ => return Err(EtcdUrlError::Scheme),
         };
+        let warnings = match &contents {
+            Some(contents) => unused_variables::with_tls(contents),
+            None => Vec::from_iter(unused_variables::without_tls()),
+        };
         let credentials = login(url).map(|known| -> Credentials { Arc::new(move || Ok(known.clone())) });
         let members = url.hosts.iter().map(|host| {
             let member = Member {
@@ -91,6 +98,7 @@ impl Cluster {
             silence_max: (ttl / 8).min(PATIENCE),
             tls: contents.map(|contents| etcd::tls(contents, None)),
             has_user: credentials.is_some(),
+            warnings,
             connections: Cell::new(0),
             last_connection: Cell::new(0),
             is_checked: Cell::new(false),
@@ -241,6 +249,7 @@ impl Cluster {
                 return Ok(known);
             }
         }
+        self.warnings.iter().for_each(|warning| warn(warning));
         let tls = self.tls.as_ref().map(Result::as_ref).transpose();
         let tls = tls.map_err(|unfit| {
             let why = unfit.for_options("cacert", "cert");

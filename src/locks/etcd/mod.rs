@@ -16,6 +16,7 @@ mod election;
 mod errors;
 mod observer;
 mod risks;
+mod unused_variables;
 mod url_error;
 
 use std::time::Duration;

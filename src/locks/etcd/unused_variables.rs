@@ -1,0 +1,49 @@
+//! Warns of variables that `etcdctl` would use for TLS, and that have no effect here. Only the URL turns TLS on, so that
+//! it means the same in each environment.
+
+use super::super::variable;
+use crate::net::Contents;
+
+/// For `etcd://`.
+pub(super) fn without_tls() -> Option<String> {
+    let mut names: Vec<_> = [AUTHORITY, CERTIFICATE, KEY]
+        .into_iter()
+        .filter(|name| variable(name).is_some())
+        .collect();
+    names.extend((flag(PLAIN) == Some(false)).then_some(PLAIN));
+    names.extend((flag(UNCHECKED) == Some(true)).then_some(UNCHECKED));
+    let names = names.join(", ");
+    (!names.is_empty())
+        .then(|| format!("etcd:// connects without TLS, and ignores {names}; write etcds:// for TLS"))
+}
+
+/// For `etcds://`, which uses these files.
+pub(super) fn with_tls(files: &Contents) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let has_pair = files.0.iter().any(|(role, ..)| *role == "cert_file");
+    if !has_pair && variable(CERTIFICATE).or_else(|| variable(KEY)).is_some() {
+        warnings.push(format!(
+            "etcd gets no client certificate, because only one of {CERTIFICATE} and {KEY} is set; set both"
+        ));
+    }
+    if flag(UNCHECKED) == Some(true) {
+        warnings.push(format!(
+            "etcds:// always checks etcd's certificate, and ignores {UNCHECKED}; name its authority in {AUTHORITY}"
+        ));
+    }
+    warnings
+}
+
+fn flag(name: &str) -> Option<bool> {
+    match &*variable(name)?.to_ascii_lowercase() {
+        "1" | "t" | "true" => Some(true),
+        "0" | "f" | "false" => Some(false),
+        _ => None,
+    }
+}
+
+const AUTHORITY: &str = "ETCDCTL_CACERT";
+const CERTIFICATE: &str = "ETCDCTL_CERT";
+const KEY: &str = "ETCDCTL_KEY";
+const PLAIN: &str = "ETCDCTL_INSECURE_TRANSPORT";
+const UNCHECKED: &str = "ETCDCTL_INSECURE_SKIP_TLS_VERIFY";
