@@ -113,7 +113,7 @@ listeners:
     # Clients speak HTTP/1.1 or HTTP/2.
     #protocol: http
 
-    # The hosts that may connect. fencegate closes the connections of all others at once. If left out, all hosts.
+    # The hosts that may connect. fencegate refuses all others when they connect. If left out, all hosts.
     #allow: { cidr: [10.0.0.0/8] }
 
     # Which steps `fencegate lock-down` prints: account closes the store to the job's account, and network to all hosts

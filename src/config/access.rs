@@ -58,7 +58,7 @@ impl Access {
 section! {
     /// The keys that the listeners of all our protocols have.
     struct HostKeys = "a listener" {
-        /// The hosts that may connect. fencegate closes the connections of all others at once. If left out, all hosts.
+        /// The hosts that may connect. fencegate refuses all others when they connect. If left out, all hosts.
         allow: Optional<NetworkKeys> => "{ cidr: [10.0.0.0/8] }",
         /// Which steps `fencegate lock-down` prints: account closes the store to the job's account, and network to all hosts
         /// but the gate's. If left out, that command chooses by the store. The gate itself doesn't use this key.

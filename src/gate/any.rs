@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 use super::recheck::Recheck;
 use super::sessions::StricterRules;
-use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, LoginFailure, Protocol, Siblings, entry};
+use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol, Siblings, entry};
 use crate::base::Idle;
 use crate::config::{self, Listener};
 use crate::decide::proof::{self, Case};
@@ -409,8 +409,7 @@ impl<P: Protocol> Part for CorePart<P> {
     ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         let gate = &self.current_gate.get().gate;
         if !gate.takes_host(peer.ip()) {
-            gate.note_failed_login(LoginFailure::Host, peer.ip().to_canonical());
-            return Box::pin(std::future::ready(()));
+            return gate.refuse_host(socket, peer.ip().to_canonical());
         }
         Box::pin(P::serve(self.current_gate.clone(), socket, peer, idle))
     }

@@ -13,6 +13,7 @@ mod any;
 mod explain;
 mod login;
 mod origin;
+mod other_host;
 mod phase;
 mod recheck;
 pub(crate) mod report;

@@ -27,6 +27,15 @@ impl TlsFailure {
             _ => false,
         }
     }
+
+    /// Whether the server has refused this client, as a gate does with a host outside `allow`.
+    pub(crate) fn is_denial(error: &io::Error) -> bool {
+        let failure = error.get_ref().and_then(|cause| cause.downcast_ref());
+        matches!(
+            failure,
+            Some(TlsFailure(Error::AlertReceived(Alert::AccessDenied)))
+        )
+    }
 }
 
 impl fmt::Display for TlsFailure {
@@ -49,6 +58,9 @@ impl fmt::Display for TlsFailure {
             }
             Error::AlertReceived(Alert::DecryptError) => Some(
                 "the server finds a wrong signature; check that its authority has issued the client certificate",
+            ),
+            Error::AlertReceived(Alert::AccessDenied) => Some(
+                "a gate sends this if its listener's allow does not include this host, and logs the address to add there",
             ),
             Error::AlertReceived(alert) => about_our_certificate(*alert),
             Error::InvalidMessage(_) => Some("check that the server speaks TLS at this port"),

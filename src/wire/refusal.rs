@@ -87,6 +87,11 @@ impl Refusal {
         &self.text[..len]
     }
 
+    /// Whether the reason is [`OTHER_HOST`].
+    pub(crate) fn is_for_host(&self) -> bool {
+        self.heading().replace(' ', "-") == OTHER_HOST
+    }
+
     pub(crate) fn is_for_token(&self) -> bool {
         self.kind() == RefusalKind::Token
     }
@@ -122,6 +127,9 @@ impl fmt::Display for Refusal {
         f.write_str(&self.text)
     }
 }
+
+/// The reason for a host outside a listener's `allow`. [`Reason`] is released, and can't grow.
+pub(crate) const OTHER_HOST: &str = "host-not-allowed";
 
 const REASONS: [Reason; 19] = [
     Reason::StaleToken,

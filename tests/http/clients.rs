@@ -1,7 +1,5 @@
 //! `clients` and `allow`: a stranger's request reaches neither the store nor a mark.
 
-use std::io::Read;
-use std::net::TcpStream;
 use std::sync::mpsc::Receiver;
 use std::time::{Duration, SystemTime};
 
@@ -140,13 +138,7 @@ fn another_host_is_refused_when_it_connects() {
             .front(Front::Http1)
             .listener("allow: { cidr: [10.0.0.0/8] }"),
     );
-    assert_eq!(
-        TcpStream::connect(("127.0.0.1", gate.port))
-            .unwrap()
-            .read(&mut [0])
-            .unwrap(),
-        0
-    );
+    gate.send(put("/b/k", 1)).is(403, "host-not-allowed");
     gate.wait_for_log("allow does not include this address");
     assert!(
         gate.explain(&["PUT", "/b/k"])

@@ -11,6 +11,7 @@ mod hosted;
 mod init;
 mod lock_down;
 mod moving_names;
+mod other_hosts;
 mod other_stores;
 mod paused_upload;
 mod profiles;

@@ -50,7 +50,7 @@ pub(in crate::hold) struct Rejection {
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum RejectionKind {
-    /// For its token.
+    /// For its token, or for this host.
     Refused {
         why: String,
     },

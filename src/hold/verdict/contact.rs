@@ -22,7 +22,7 @@ pub(in crate::hold) struct Contact {
     has_refusal: bool,
     /// The latest refusal or failed connection, unless the store has answered since.
     pub(super) last_trouble: Option<String>,
-    /// The first write that was refused for its token, or dropped. It stands for all of them.
+    /// The first write that was refused for its token or its host, or dropped. It stands for all of them.
     refused: Option<Rejection>,
     /// The writes that got a reset as their answer, and were not repeated with success.
     reset: HashMap<String, Moment>,
@@ -101,7 +101,8 @@ impl Contact {
     ) -> Option<Warning> {
         match outcome {
             Outcome::Refused(refused) => {
-                let counts = refused.counts_for_reads || sent.is_some_and(|sent| sent.request.is_write);
+                let counts_for_reads = refused.counts_for_reads && !refused.refusal.is_for_host();
+                let counts = counts_for_reads || sent.is_some_and(|sent| sent.request.is_write);
                 // The gate has checked the login before this.
                 sent.inspect(|sent| self.logins.note_accepted(&sent.request));
                 let write = sent.filter(|_| counts).map(|sent| &*sent.request.what);
@@ -173,7 +174,8 @@ impl Contact {
         let why = printable(&refusal.to_string()) + refused.cure;
         self.last_trouble = Some(why.clone());
         let warning = Warning::of_refusal(&refusal, &why, write);
-        if let Some(what) = write.filter(|_| refusal.is_for_token()) {
+        // curl and redis-cli exit with 0 after a refusal, and no write of a refused host is a harmless probe.
+        if let Some(what) = write.filter(|_| refusal.is_for_token() || refusal.is_for_host()) {
             self.count(what, RejectionKind::Refused { why }, now);
         }
         warning

@@ -11,7 +11,7 @@ use crate::endpoint::Protocol;
 use crate::hold::say::say;
 use crate::hold::term::Silence;
 use crate::hold::verdict::{Failure, PortEvent};
-use crate::net::{Alarm, Duplex, Stream, linger};
+use crate::net::{Alarm, Duplex, Stream, TlsFailure, linger};
 use crate::report::RefusalKind;
 use crate::wire::Malformed;
 
@@ -49,7 +49,7 @@ impl NotOpened {
 
     /// The libraries of Redis and MySQL connect again after a lost connection, but not after an error.
     fn is_shown_as_lost(&self, port: &Port) -> bool {
-        matches!(self, NotOpened::Unreachable(error) if absence::is_away(error))
+        matches!(self, NotOpened::Unreachable(error) if absence::is_away(error) || TlsFailure::is_denial(error))
             && matches!(port.gate.protocol, Protocol::Redis | Protocol::Mysql)
             && !port.is_own()
     }

@@ -249,6 +249,7 @@ type Answer = Result<Result<Report, NoReport>, ClientError>;
 async fn over_tcp(gate: &Endpoint) -> Answer {
     Ok(match &*tcp_greeting::question(gate).await? {
         "" => Err(NoReport::Closed),
+        line if let Some(refusal) = tcp_greeting::refusal_of_host(line) => Err(NoReport::Refused(refusal)),
         line => read(Some(line)),
     })
 }

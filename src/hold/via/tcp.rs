@@ -10,7 +10,7 @@ use super::one_way::{Broken, OneWay};
 use super::opening::{Link, NotOpened, connect};
 use super::relay::{Dialect, relay};
 use super::session::Session;
-use super::tcp_greeting::question;
+use super::tcp_greeting::{question, refusal_of_host};
 use super::tcp_stream::{self, DYING, session_name};
 use crate::endpoint::Endpoint;
 use crate::hold::SILENT_MAX;
@@ -48,6 +48,10 @@ async fn ask(port: &Port) {
     if port.is_gate_unknown()
         && let Ok(Ok(answer)) = timeout(SILENT_MAX, answer_of(&port.gate)).await
     {
+        if let Some(refusal) = refusal_of_host(&answer) {
+            let refused = Outcome::Refused(port.refused(refusal, false));
+            return port.report_ended([Request::new(session_name(port), true)], &refused);
+        }
         port.report_fencing(
             session_name(port),
             Report::read(&answer).map(|report| report.fencing),

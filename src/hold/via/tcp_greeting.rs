@@ -74,6 +74,14 @@ pub(super) async fn question(url: &Endpoint) -> io::Result<String> {
     Ok(String::from_utf8_lossy(inbox.filled().trim_ascii_end()).into_owned())
 }
 
+/// The refusal in the answer to a question, if the gate doesn't take this host.
+pub(super) fn refusal_of_host(line: &str) -> Option<Refusal> {
+    match Answer::read(format!("{line}\n").as_bytes())? {
+        Answer::Refused(why) => Some(Refusal::read(&why)).filter(Refusal::is_for_host),
+        Answer::Connected | Answer::Elsewhere | Answer::Observed => None,
+    }
+}
+
 /// Sends the first line, and reads the answer.
 async fn greet(url: &Endpoint, presented: Option<&Presented>, to: Destination) -> io::Result<(Link, Answer)> {
     let mut gate = Link::new(url.places[0].connect().await?);

@@ -133,7 +133,7 @@ fn refusal(reason: &str, head: &Head, own: Option<&Presented>) -> Refusal {
     let detail = head.field("fencegate-detail");
     let told = Refusal::new(reason, detail.unwrap_or_default());
     let is_wrong_lock = told.reason == Some(Reason::WrongLock);
-    if told.is_gone_back() || is_wrong_lock && detail.is_some() {
+    if told.is_gone_back() || told.is_for_host() || is_wrong_lock && detail.is_some() {
         return told;
     }
     let detail = match (head.field("fencing-token-highest"), own) {
