@@ -55,7 +55,7 @@ def cron_job():
         guide.save(host, "job", "job.env", "nightly", change=lambda text: text.replace("=SECRET", f"={PASSWORD}"))
     guide.run(GATE, "fencegate init", lambda command: command + " >> printed")
     steps = Steps(sh(GATE, "cat printed"))
-    assert len(steps.text.splitlines()) <= 40 and len(steps.text.split()) <= 460, steps.text
+    assert len(steps.text.splitlines()) <= 42 and len(steps.text.split()) <= 460, steps.text
     until(GATE, "fencegate health --ready")
     for printed, part in [(steps.hold, "# nightly\n"), (steps.verify, "fencegate verify")]:
         assert " ".join(printed.split()) in " ".join(guide.text(part).replace("\\", "").replace('"$@"', "").split()), printed

@@ -30,7 +30,7 @@ def add(words):
     steps = Steps(sh(GATE, f"fencegate init --add {words}"))
     after = iter(FILE.read_text().splitlines())
     assert all(line in after for line in before if "action: deny" not in line), FILE.read_text()
-    assert re.search("New listeners|More rules in", steps.text) and len(steps.text.splitlines()) <= 45, steps.text
+    assert re.search("New listeners|More rules in", steps.text) and len(steps.text.splitlines()) <= 50, steps.text
     said = sh(GATE, steps.serve)
     assert steps.serve == "fencegate reload -c fence.yaml" and len(said.splitlines()) == 1, said
     assert marks() == kept

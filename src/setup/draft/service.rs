@@ -49,12 +49,12 @@ impl Draft {
             )
         });
         format!(
-            "2. Let the service send the tokens of one lock service, as docs/pools.md shows. Give its pool the gate's address:\n    \
+            "\n2. Let the service send the tokens of one lock service, as docs/pools.md shows. Give its pool the gate's address:\n    \
              export {}\n\
-             3. {}\n\
-             4. Guard the tables, or a write that forgets its lock passes. Put this SQL into a migration, or run it on \
+             \n3. {}\n\
+             \n4. Guard the tables, or a write that forgets its lock passes. Put this SQL into a migration, or run it on \
              a host of the service:\n{}\n\
-             5. Verify, on a host of the service, with its passwords, and with its lock service in LOCK_URL:\n    \
+             \n5. Verify, on a host of the service, with its passwords, and with its lock service in LOCK_URL:\n    \
              fencegate verify --strict --lock \"$LOCK_URL\" --name fencegate-verify{}{}{}",
             shell(&steps.vias.concat()),
             self.lock_down_step(),

@@ -197,10 +197,10 @@ impl Draft {
             false => ", with its addresses from the variables of --via",
         };
         format!(
-            "2. {preparation}{elsewhere}\n\
-             3. Run the job{advice}:\n    {variables}fencegate hold --strict {common}{for_hold} -- ./job\n\
-             4. {}\n\
-             5. Verify, on a host of the job and with its passwords:\n    fencegate verify --strict {common}{for_verify}{}{}",
+            "\n2. {preparation}{elsewhere}\n\
+             \n3. Run the job{advice}:\n    {variables}fencegate hold --strict {common}{for_hold} -- ./job\n\
+             \n4. {}\n\
+             \n5. Verify, on a host of the job and with its passwords:\n    fencegate verify --strict {common}{for_verify}{}{}",
             self.lock_down_step(),
             options("--store", &steps.stores),
             if steps.is_anonymous { " --anonymous" } else { "" },

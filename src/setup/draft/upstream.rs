@@ -3,6 +3,7 @@
 use std::io;
 
 use super::existing::Listener;
+use crate::base::percent::encoded;
 use crate::base::url::{Host, Parts};
 use crate::endpoint::{Endpoint, UrlError};
 use crate::setup::stores::endpoint_of;
@@ -19,6 +20,12 @@ impl Listener {
         if parts.scheme == "tcp" {
             parts.scheme = &self.protocol;
         }
+        // A database's URL can waive the check of the name only together with an authority.
+        let authority = self.upstream["tls"]["ca_file"]
+            .as_str()
+            .filter(|_| parts.rest.contains('?'));
+        let rest = authority.map(|file| format!("{}&sslrootcert={}", parts.rest, encoded(file)));
+        parts.rest = rest.as_deref().unwrap_or(parts.rest);
         self.with_tls(parts).map_err(io::Error::other)
     }
 
