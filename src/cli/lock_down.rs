@@ -9,7 +9,7 @@ use super::failed::{Failed, print};
 use super::init;
 use super::text::plain;
 use crate::setup::draft::existing::{Existing, Listener};
-use crate::setup::lock_down::{ALIAS, Direction, Request, Step};
+use crate::setup::lock_down::{self, ALIAS, Direction, Request, Step};
 
 #[derive(clap::Args)]
 pub(super) struct Arguments {
@@ -104,7 +104,7 @@ async fn steps_of(request: &Request, listeners: &[&Listener]) -> (Vec<Step>, Vec
     let mut steps = Vec::new();
     let mut failures = Vec::new();
     for listener in listeners {
-        match request.step(listener).await {
+        match lock_down::step(listener, request).await {
             Ok(step) if steps.contains(&step) => {}
             Ok(step) => steps.push(step),
             Err(error) => failures.push(format!("no step for the listener {}: {error}", listener.name)),

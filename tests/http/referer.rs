@@ -7,7 +7,9 @@ const SECRET: &str = "hush0123456789abcdef";
 
 fn with_secret(secrets: &Secrets) -> Setup {
     let key = format!("referer_file: {}", secrets.put("referer", SECRET));
-    let setup = Setup::default().top("log: { level: trace }").listener("s3: {}");
+    let setup = Setup::default()
+        .top("log: { level: trace }")
+        .listener("s3: { domains: [store.test] }");
     setup.listener("unmatched: { writes: pass }").upstream(&key)
 }
 

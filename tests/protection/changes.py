@@ -215,6 +215,8 @@ def minio():
 
 def redis():
     all_tasks(ChangingRedis())
+    sh(STORE, "redis-cli -e -a administrator ACL DELUSER job")
+    assert "no user job" in sh(GATE, "! REDISCLI_AUTH=administrator fencegate lock-down --run redis 2>&1")
 
 
 def webdav():

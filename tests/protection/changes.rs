@@ -8,6 +8,11 @@ fn minio_alone_judges_the_jobs_rights_and_a_second_run_follows_the_file() {
 }
 
 #[test]
+fn the_script_for_minio_stops_at_a_wrong_alias_and_at_another_set_up() {
+    with_minio("minio_rights.py", "mistakes");
+}
+
+#[test]
 fn verify_finds_the_drift_of_a_released_set_up_and_its_way_over_has_no_gap() {
     with_minio("minio_rights.py", "from_the_last_release");
 }

@@ -79,6 +79,34 @@ def only_judge():
     assert writes(steps, "reports", "export AWS_ACCESS_KEY_ID=its-key;") == (True, True) and len(policies()) == 1
 
 
+def mistakes():
+    """`init` gets the store's IP address, and the alias has its name."""
+    start_minio("reports")
+    prepare()
+    start(STORE, "env MINIO_ROOT_USER=admin MINIO_ROOT_PASSWORD=administrator MINIO_UPDATE=off minio server other --address :9100")
+    until(GATE, "mc alias set other http://store:9100 admin administrator --api S3v4 && mc admin user list other")
+    for alias in ["store", "other"]:
+        sh(GATE, f"mc admin user add {alias} job {PASSWORD}; mc admin policy attach {alias} readwrite --user job")
+    steps = Steps.begin(f"{INIT} http://{STORE.address}:9000/reports", "")
+    assert "may be another server" in sh(GATE, "! fencegate lock-down --run s3 --alias other 2>&1")
+    assert "mc alias set typo" in sh(GATE, "! fencegate lock-down --run s3 --alias typo 2>&1")
+    assert "fencegate-" not in sh(GATE, "mc admin policy list other")
+    sh(GATE, f"export MC_HOST_given=http://admin:administrator@store:9000; fencegate lock-down --run s3 --alias given\n{steps.lines('')}")
+    assert writes(steps, "reports") == (True, False)
+
+    inside = Steps(sh(GATE, f"{INIT} -o inside.yaml http://store:9000/reports/day"))
+    assert "another set-up" in sh(GATE, f"! {inside.lines('').strip()} 2>&1")
+    assert writes(steps, "reports/day") == (True, False)
+
+    sh(GATE, f"openssl rand -hex 20 > fence.referer; fencegate reload -c fence.yaml\n{steps.lines('')}")
+    assert writes(steps, "reports") == (True, False) and len(policies()) == 1
+
+    sh(GATE, f"mc admin user add store next {PASSWORD}; echo next > fence.s3-job-access-key")
+    assert "job can write directly again" in sh(GATE, steps.lines(""))
+    sh(GATE, "mc admin user remove store next; fencegate lock-down --undo --run s3")
+    assert policies() == []
+
+
 def released_set_up():
     """The file and the steps are as 0.8.0 has made them, for the store of accounts.py."""
     store = Minio()
@@ -136,4 +164,4 @@ def way_back_of_the_last_release():
 
 
 if __name__ == "__main__":
-    main(only_judge, from_the_last_release, more_for_the_last_release, way_back_of_the_last_release)
+    main(only_judge, mistakes, from_the_last_release, more_for_the_last_release, way_back_of_the_last_release)

@@ -8,7 +8,7 @@ use crate::cli::failed::Failed;
 use crate::cli::text::plain;
 use crate::setup::draft::Draft;
 use crate::setup::draft::existing::{Existing, Listener};
-use crate::setup::lock_down::Request;
+use crate::setup::lock_down;
 
 /// It changes nothing at a store, and a gate that reads the new file goes on as before.
 pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&Listener]) -> Result<(), Failed> {
@@ -17,7 +17,7 @@ pub(in crate::cli) async fn migrate(path: &Path, listeners: &[&Listener]) -> Res
     let draft = Existing::read(before.config.as_json()).and_then(|existing| Draft::of_file(existing, path));
     let mut draft = draft.map_err(stopped)?;
     for listener in listeners.iter().filter(|listener| listener.s3.is_object()) {
-        Request::migrate(listener, &mut draft).await.map_err(stopped)?;
+        lock_down::migrate(listener, &mut draft).await.map_err(stopped)?;
     }
     let changes = draft.take_changes();
     if changes.is_empty() {

@@ -45,7 +45,7 @@ pub(crate) struct Listener {
     pub(super) index: usize,
     pub name: String,
     pub(super) bind: String,
-    pub(super) protocol: String,
+    pub protocol: String,
     pub(super) allow: Option<Allow>,
     pub(super) tls: Option<Tls>,
     pub upstream: Value,

@@ -9,7 +9,6 @@ mod role;
 mod service;
 mod steps;
 mod tls;
-mod upstream;
 mod yaml;
 
 use std::collections::HashSet;
@@ -26,7 +25,7 @@ use self::resources::Resources;
 pub(crate) use self::resources::Target;
 pub(crate) use self::role::Role;
 use self::steps::Steps;
-pub(crate) use self::steps::{LockStep, Proxy, Start, shell};
+pub(crate) use self::steps::{LockStep, Proxy, Start, run_line, shell};
 use self::tls::GateTls;
 pub(crate) use self::yaml::{Yaml, yaml};
 use super::guard::{Pattern, TableName};
@@ -169,7 +168,7 @@ impl Draft {
 
     /// The indented line that runs the script of this listener's lock-down.
     pub fn run_line(&self, listener: &str) -> String {
-        super::lock_down::run_line(&self.file, listener)
+        run_line(&self.file, listener)
     }
 
     /// Without a token, each user of this host could change marks.

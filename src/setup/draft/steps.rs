@@ -222,6 +222,15 @@ pub(super) fn options(name: &str, values: &[String]) -> String {
         .collect()
 }
 
+/// The indented line that runs the lock-down's script for a listener of this file.
+pub(crate) fn run_line(file: &str, listener: &str) -> String {
+    format!(
+        "    fencegate lock-down -c {} --run {}",
+        shell(file),
+        shell(listener)
+    )
+}
+
 /// One word for a shell.
 pub(crate) fn shell(text: &str) -> String {
     match text

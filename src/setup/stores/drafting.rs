@@ -53,7 +53,7 @@ pub(super) fn upstream_tls(draft: &mut Draft, url: &Endpoint) -> io::Result<Opti
 }
 
 /// This host's address on the way to a store.
-pub(in crate::setup) async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
+pub(super) async fn source_for_store(url: &Endpoint) -> io::Result<IpAddr> {
     source_for(
         lookup_host(url.address())
             .await?

@@ -8,7 +8,8 @@ use tokio::net::lookup_host;
 
 use super::drafting::source_for_store;
 use crate::endpoint::Endpoint;
-use crate::setup::lock_down::{Direction, Request, Step, shown};
+use crate::setup::stores::request::{Direction, Request, shown};
+use crate::setup::stores::step::Step;
 
 /// The servers of one store. Each is `HOST:PORT`.
 pub(super) struct Firewall {

@@ -9,19 +9,22 @@ mod location;
 mod mysql;
 mod postgres;
 mod redis;
+pub(super) mod request;
 mod s3;
 mod spelling;
 mod sql;
+pub(super) mod step;
 mod tcp;
+mod upstream;
 
 use std::io;
 
 use async_trait::async_trait;
 
-pub(super) use self::drafting::source_for_store;
+use self::request::Request;
+use self::step::Step;
 use super::draft::existing::Listener;
 use super::draft::{Draft, TrialRead};
-use super::lock_down::{Request, Step};
 use super::outcome::Outcome;
 use super::place::{Gate, Place};
 use super::probe::{Probe, Verdict};

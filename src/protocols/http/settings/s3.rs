@@ -23,6 +23,8 @@ scalars! {
 impl S3Keys {
     #[expect(clippy::unnecessary_wraps, reason = "section! calls it")]
     fn check(mut self, reader: &mut Reader) -> Option<Domains> {
+        // Without a value, `s3: {}` would not be shown at all.
+        reader.imply(&self.places, "domains", Vec::<String>::new());
         self.domains.retain(|name| !Domains::is_address(name));
         let domains = Domains::new(self.domains);
         if let Some((inner, outer)) = domains.nested() {

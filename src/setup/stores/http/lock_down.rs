@@ -7,9 +7,10 @@ use ipnet::IpNet;
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::Listener;
-use crate::setup::lock_down::{Direction, Request, Step, shown};
 use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::location::server_at;
+use crate::setup::stores::request::{Direction, Request, shown};
+use crate::setup::stores::step::Step;
 
 /// The servers whose settings we know.
 #[derive(Clone, Copy)]

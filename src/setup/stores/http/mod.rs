@@ -22,10 +22,11 @@ use crate::endpoint::Endpoint;
 use crate::hold::{OwnPort, Token};
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, TrialRead};
-use crate::setup::lock_down::{Request, Step};
 use crate::setup::outcome::Outcome;
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
+use crate::setup::stores::request::Request;
+use crate::setup::stores::step::Step;
 
 pub(super) struct Http;
 

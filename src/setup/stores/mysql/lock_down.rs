@@ -10,9 +10,10 @@ use super::facts::{Facts, NO_LOGIN};
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::Listener;
-use crate::setup::lock_down::{Direction, Request, Step, shown};
 use crate::setup::stores::firewall::Firewall;
+use crate::setup::stores::request::{Direction, Request, shown};
 use crate::setup::stores::sql::{Account, urls_of};
+use crate::setup::stores::step::Step;
 
 pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
     if listener.lock_down == Some(LockDown::Network) {

@@ -19,9 +19,10 @@ use crate::hold::OwnPort;
 use crate::report::{Proof, Report};
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, TrialRead};
-use crate::setup::lock_down::{Request, Step};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
+use crate::setup::stores::request::Request;
+use crate::setup::stores::step::Step;
 use crate::wire::report::{PROOF, QUESTION_ATTRIBUTE};
 
 pub(super) struct Mysql;

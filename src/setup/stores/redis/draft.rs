@@ -13,8 +13,8 @@ use crate::clients::redis::PASSWORD;
 use crate::endpoint::Endpoint;
 use crate::locks::random_id;
 use crate::setup::draft::{Draft, Target, TrialRead, Yaml, shell, yaml};
-use crate::setup::lock_down::Direction;
 use crate::setup::stores::drafting::{check_store, grouped, takes_any_password, upstream_tls};
+use crate::setup::stores::request::Direction;
 
 /// The URLs have the same server. A listener logs in as one user, so each user gets its own.
 pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {

@@ -8,15 +8,15 @@ use std::io;
 use serde_json::Value;
 
 use super::layout::Layout;
-use super::scheme;
 use crate::base::lock_down::LockDown;
 use crate::clients::redis::PASSWORD;
 use crate::clients::variable;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::Listener;
-use crate::setup::lock_down::{Direction, Request, Step, script};
 use crate::setup::stores::drafting::secret_in;
 use crate::setup::stores::firewall::Firewall;
+use crate::setup::stores::request::{Direction, Request};
+use crate::setup::stores::step::{Step, script};
 
 /// A user whose login the gate both checks and makes.
 struct Account<'l> {
@@ -122,7 +122,14 @@ impl Account<'_> {
             ("NAME", self.user),
             ("FILE_OF_JOB", self.of_job),
             ("FILE_OF_GATE", self.of_gate),
-            ("SCHEME", scheme(url)),
+            (
+                "SCHEME",
+                if url.checks_certificate() {
+                    "rediss"
+                } else {
+                    "redis"
+                },
+            ),
             ("CA_FILE", &authority.to_string_lossy()),
             ("SERVERS", &all.servers.join(" ")),
             ("SENTINELS", &all.sentinels.join(" ")),

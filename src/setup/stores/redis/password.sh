@@ -23,6 +23,9 @@ open() {
 change_password() {
     # First see that each server allows the change, and can save it.
     for SERVER in $SERVERS; do
+        # ACL SETUSER would create a user that is gone.
+        ask "$NAME" ACL GETUSER
+        [ "$(printf '%s\n' "$SAID" | grep -v '^AUTH failed')" ] || stop "$SERVER has no user $NAME"
         must "$NAME" ACL SETUSER
         save
     done
@@ -103,7 +106,7 @@ password_in() {
 }
 
 stop() {
-    echo "The job still works, and you can run the script again: $1" >&2
+    echo "The script has stopped, and you can run it again: $1" >&2
     exit 1
 }
 

@@ -13,10 +13,10 @@ use crate::clients::http::Login;
 use crate::report::is_copied_user;
 use crate::setup::draft::Draft;
 use crate::setup::draft::existing::Listener;
-use crate::setup::lock_down::ALIAS;
 use crate::setup::stores::drafting::{secret_in, source_for_store};
 use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::location::Location;
+use crate::setup::stores::request::ALIAS;
 
 pub(super) enum Closing {
     /// The store denies each write of the job that lacks the secret in this file.

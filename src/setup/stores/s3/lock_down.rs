@@ -10,16 +10,17 @@ use ipnet::IpNet;
 use serde_json::json;
 
 use super::keys::KeyFiles;
-use super::policy::{ALL, Places};
+use super::policy::Places;
 use super::{Product, minio};
 use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, shell};
-use crate::setup::lock_down::{Direction, Request, Step, shown};
 use crate::setup::stores::drafting::secret_in;
 use crate::setup::stores::firewall::Firewall;
 use crate::setup::stores::location::server_at;
+use crate::setup::stores::request::{Direction, Request, shown};
+use crate::setup::stores::step::Step;
 
 pub(in crate::setup::stores) async fn of_listener(
     listener: &Listener,
@@ -30,9 +31,11 @@ pub(in crate::setup::stores) async fn of_listener(
     if is_by_network(listener) {
         // A new gate's host may not reach the store yet.
         return match (product, request.direction) {
-            (Ok(Product::Amazon), Direction::Close) => {
-                Ok(by_bucket_policy(&places_of(listener), &request.gates_at(url, None).await?).into())
-            }
+            (Ok(Product::Amazon), Direction::Close) => Ok(by_bucket_policy(
+                &Places::of_listener(listener),
+                &request.gates_at(url, None).await?,
+            )
+            .into()),
             (Ok(Product::Amazon), Direction::Open) => Ok(Step::from(
                 "Amazon S3: remove the lock-down's statements from the bucket's policy.".to_owned(),
             )),
@@ -41,7 +44,7 @@ pub(in crate::setup::stores) async fn of_listener(
     }
     let product = product?;
     let has_keys = KeyFiles::of_clients(listener).next().is_some();
-    let places = places_of(listener);
+    let places = Places::of_listener(listener);
     Ok(Step::from(match (request.direction, listener.referer_file()) {
         (Direction::Close, None) if product.has_conditions() => return Err(lacks_secret(listener, request)),
         _ if product == Product::Minio && has_keys => return minio::step(listener, url, request),
@@ -71,14 +74,6 @@ pub(super) fn is_by_network(listener: &Listener) -> bool {
     listener
         .lock_down
         .map_or(!has_account, |kind| kind == LockDown::Network)
-}
-
-pub(super) fn places_of(listener: &Listener) -> Places {
-    Places::of(
-        listener
-            .fenced()
-            .map(|rule| rule.condition("path").unwrap_or(ALL)),
-    )
 }
 
 pub(super) fn by_secret(places: &Places, product: Product, secret: &str) -> String {

@@ -10,14 +10,15 @@ use ring::digest::{SHA256, digest};
 
 use super::Product;
 use super::keys::KeyFiles;
-use super::lock_down::places_of;
+use super::policy::Places;
 use crate::base::{hex, percent};
 use crate::endpoint::Endpoint;
 use crate::report::is_copied_user;
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::whole_path;
-use crate::setup::lock_down::{Direction, Request, Step, call, script};
 use crate::setup::stores::drafting::secret_in;
+use crate::setup::stores::request::{Direction, Request};
+use crate::setup::stores::step::{Step, call, script};
 
 /// What the script must know of a listener.
 struct Job<'l> {
@@ -43,8 +44,15 @@ pub(super) fn step(listener: &Listener, url: &Endpoint, request: &Request) -> io
     };
     let jobs = chosen.into_iter().map(Job::of).collect::<io::Result<Vec<_>>>()?;
     let mut steps = Vec::new();
-    for job in jobs.iter().filter(|_| request.direction == Direction::Close) {
-        steps.push(job.deny()?);
+    if request.direction == Direction::Close {
+        // It stops before the first change if another set-up is in the way.
+        steps.extend(
+            jobs.iter()
+                .flat_map(|job| job.for_each_key("find_earlier", request)),
+        );
+        for job in &jobs {
+            steps.push(job.deny()?);
+        }
     }
     let kept = kept.into_iter().filter_map(|one| policy_name(one).transpose());
     let kept = kept.collect::<io::Result<Vec<_>>>()?;
@@ -55,7 +63,11 @@ pub(super) fn step(listener: &Listener, url: &Endpoint, request: &Request) -> io
     steps.push(call("echo", [done(request.direction)]));
     // No policy has this name.
     let prefix = prefix(jobs[0].listener)?.unwrap_or("fencegate-none-".into());
-    let variables = [("ALIAS", &*request.alias), ("PREFIX", &*prefix)];
+    let variables = [
+        ("URL", &*usual_url(url)),
+        ("ALIAS", &*request.alias),
+        ("PREFIX", &*prefix),
+    ];
     Ok(Step {
         text: text(&request.alias, &request.run_line(&jobs[0].listener.name)),
         script: Some(script(&about(url), &variables, &steps, include_str!("minio.sh"))),
@@ -84,8 +96,19 @@ impl Job<'_> {
         let words = words
             .into_iter()
             .chain(self.access_keys.iter().map(String::as_str));
-        let policy = places_of(self.listener).denial(Product::Minio, Some("@SECRET@"));
+        let policy = Places::of_listener(self.listener).denial(Product::Minio, Some("@SECRET@"));
         Ok(format!("{} <<'POLICY'\n{policy:#}\nPOLICY", call("deny", words)))
+    }
+
+    /// The calls of a function that looks at the denials of other set-ups.
+    fn for_each_key(&self, function: &str, request: &Request) -> Vec<String> {
+        let kind = match request.direction {
+            Direction::Close => "all",
+            Direction::Open => "unconditional",
+        };
+        let places = Places::of_listener(self.listener);
+        let line = |key: &String| call(function, [kind, key].into_iter().chain(places.of_objects()));
+        self.access_keys.iter().map(line).collect()
     }
 
     /// Up to version 0.8, the job's user lost all writes, and the gate got a user with a copy of its rights. The old denial
@@ -97,14 +120,7 @@ impl Job<'_> {
         if is_closing && copy.as_ref().is_some_and(|copy| is_copied_user(&copy.user)) {
             steps.push(call("reload_gate", [&*request.file]));
         }
-        let places = places_of(self.listener);
-        for key in &self.access_keys {
-            let words = [if is_closing { "all" } else { "unconditional" }, key];
-            steps.push(call(
-                "remove_earlier",
-                words.into_iter().chain(places.of_objects()),
-            ));
-        }
+        steps.extend(self.for_each_key("remove_earlier", request));
         let Some(Copy {
             user,
             of_job,
@@ -176,6 +192,16 @@ fn prefix(listener: &Listener) -> io::Result<Option<String>> {
     Ok(hash.map(|hash| format!("fencegate-{}-", hex(&hash.as_ref()[..4]))))
 }
 
+/// As people write it for `mc alias set`.
+fn usual_url(url: &Endpoint) -> String {
+    let (scheme, usual_port) = if url.checks_certificate() {
+        ("https", ":443")
+    } else {
+        ("http", ":80")
+    };
+    format!("{scheme}://{}", url.address().trim_end_matches(usual_port))
+}
+
 fn about(url: &Endpoint) -> String {
     format!(
         "Changes the lock-down of MinIO at {}. You can run it again at any time.\n\
@@ -187,6 +213,6 @@ fn about(url: &Endpoint) -> String {
 fn done(direction: Direction) -> &'static str {
     match direction {
         Direction::Close => "MinIO is locked down. See that it holds with fencegate verify.",
-        Direction::Open => "MinIO takes direct writes of the job again.",
+        Direction::Open => "This file denies the job no direct write at MinIO any more.",
     }
 }

@@ -1,6 +1,20 @@
 # shellcheck shell=sh
 set -euf
 
+# An alias for another MinIO would change that one, and leave this one open. It may have another name for the same server.
+check_alias() {
+    ENTRY=$(mc alias list "$ALIAS" --json) || stop "mc has no alias $ALIAS. Run: mc alias set $ALIAS $URL"
+    AT=$(values URL "$ENTRY")
+    [ "${AT%/}" != "$URL" ] || return 0
+    INFO=$(mc admin info "$ALIAS" --json) || true
+    ID=$(values deploymentID "$INFO")
+    LOGIN=$(values accessKey "$ENTRY"):$(values secretKey "$ENTRY")
+    INFO=$(MC_HOST_fencegate="${URL%%://*}://$LOGIN@${URL#*://}" mc admin info fencegate --json) || true
+    if [ -z "$ID" ] || [ "$(values deploymentID "$INFO")" != "$ID" ]; then
+        stop "the alias $ALIAS is for $AT, which may be another server. Run: mc alias set $ALIAS $URL"
+    fi
+}
+
 # deny POLICY SECRET_FILE ACCESS_KEY... < text of the policy
 # Gives the policy to the users of these keys, and then takes it from all others.
 deny() {
@@ -16,15 +30,20 @@ deny() {
         echo "$POLICY denies the direct writes of $NAME"
     done
     for NAME in $HOLDERS; do
-        has "$WANTED" "$NAME" || admin policy detach "$POLICY" --user "$NAME"
+        has "$WANTED" "$NAME" && continue
+        admin policy detach "$POLICY" --user "$NAME"
+        echo "$NAME can write directly again. If the job has left that user: mc admin user remove $ALIAS $NAME"
     done
 }
 
-# remove_earlier KIND ACCESS_KEY PLACE...
-# Takes the denials of an earlier set-up for these places from the key's user, because they stop this gate too.
+# find_earlier KIND ACCESS_KEY PLACE...
+# Finds the denials of an earlier set-up for these places and the key's user. They would stop this gate too.
 # KIND is `all`, or `unconditional` for those of version 0.8 and before.
-remove_earlier() {
+find_earlier() {
     KIND=$1
+    EARLIER=
+    # On the way back, the user may be gone.
+    [ "$KIND" = all ] || (user_of "$2") >/dev/null 2>&1 || return 0
     NAME=$(user_of "$2")
     shift 2
     OWN=$(printf '%s\n' "$@")
@@ -34,13 +53,34 @@ remove_earlier() {
         TEXT=$(ask policy info "$POLICY")
         case $KIND,$TEXT in unconditional,*aws:Referer*) continue ;; esac
         PLACES=$(values Resource "$TEXT" | grep /) || continue
-        printf '%s\n' "$PLACES" | grep -qFx -- "$OWN" || continue
+        [ "$(printf '%s\n' "$PLACES" | overlapping "$@")" ] || continue
         if printf '%s\n' "$PLACES" | grep -qvFx -- "$OWN"; then
-            stop "$POLICY also closes places that the file lacks. If they may open: mc admin policy detach $ALIAS $POLICY --user $NAME"
+            stop "$POLICY of another set-up closes some of these places, but not the same ones. If that set-up has ended:
+mc admin policy detach $ALIAS $POLICY --user $NAME"
         fi
+        EARLIER="$EARLIER $POLICY"
+    done
+}
+
+# Takes what find_earlier finds from that user.
+remove_earlier() {
+    find_earlier "$@"
+    for POLICY in $EARLIER; do
         admin policy detach "$POLICY" --user "$NAME"
         HOLDERS=$(users_with "$POLICY")
         [ "$HOLDERS" ] || remove "$POLICY"
+    done
+}
+
+# overlapping PLACE... < other places
+# Prints each other place that lies inside one of these, or has one inside.
+# shellcheck disable=SC2254 # A place is a pattern.
+overlapping() {
+    while read -r OTHER; do
+        for PLACE; do
+            case $OTHER in "$PLACE" | $PLACE) echo "$OTHER" ;; esac
+            case $PLACE in $OTHER) echo "$OTHER" ;; esac
+        done
     done
 }
 
@@ -134,5 +174,6 @@ stop() {
 }
 
 command -v mc >/dev/null || stop "it needs mc, the client of MinIO"
+check_alias
 admin policy list
 steps

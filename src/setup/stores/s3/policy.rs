@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::Product;
+use crate::setup::draft::existing::Listener;
 
 /// Buckets and folders, as a policy names them.
 pub(super) struct Places(BTreeSet<String>);
@@ -25,6 +26,14 @@ impl Places {
             names.insert(arn(&name));
         }
         Places(names)
+    }
+
+    pub fn of_listener(listener: &Listener) -> Places {
+        Places::of(
+            listener
+                .fenced()
+                .map(|rule| rule.condition("path").unwrap_or(ALL)),
+        )
     }
 
     /// Without the buckets themselves.
@@ -70,7 +79,7 @@ fn with_wildcards(path: &str) -> String {
 }
 
 /// The pattern of a rule that has no path.
-pub(super) const ALL: &str = "/{bucket}/{*key}";
+const ALL: &str = "/{bucket}/{*key}";
 const WRITES: &str = "PutObject DeleteObject DeleteObjectVersion AbortMultipartUpload PutObjectTagging DeleteObjectTagging \
     PutBucketPolicy PutLifecycleConfiguration DeleteBucket";
 

@@ -12,9 +12,10 @@ use crate::hold::{OwnPort, Token};
 use crate::report::Refusal;
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, TrialRead};
-use crate::setup::lock_down::{Request, Step};
 use crate::setup::place::{Gate, Place};
 use crate::setup::probe::{Probe, Verdict};
+use crate::setup::stores::request::Request;
+use crate::setup::stores::step::Step;
 use crate::wire::destination::Answer;
 
 pub(super) struct Tcp;

@@ -2,11 +2,11 @@
 
 use std::io;
 
-use super::existing::Listener;
+use super::endpoint_of;
 use crate::base::percent::encoded;
 use crate::base::url::{Host, Parts};
 use crate::endpoint::{Endpoint, UrlError};
-use crate::setup::stores::endpoint_of;
+use crate::setup::draft::existing::Listener;
 
 impl Listener {
     /// It has the TLS of the gate's connections, and no login.

@@ -1,0 +1,48 @@
+//! One step of a lock-down.
+//!
+//! A step that runs on the gate's host is a script, which can run again after each change. Any other is a text whose
+//! indented lines go to the store's administrator.
+
+use crate::setup::draft::shell;
+
+#[derive(PartialEq)]
+pub(crate) struct Step {
+    /// For people. If there is a script, the indented line runs it.
+    pub text: String,
+    pub script: Option<String>,
+}
+
+impl From<String> for Step {
+    fn from(text: String) -> Step {
+        Step { text, script: None }
+    }
+}
+
+/// A whole script: a comment, the variables, the function `steps` with these lines, and the functions that they call.
+pub(super) fn script(about: &str, variables: &[(&str, &str)], steps: &[String], functions: &str) -> String {
+    let mut lines = vec!["#!/bin/sh".to_owned()];
+    lines.extend(about.lines().map(|line| format!("# {line}")));
+    lines.push(String::new());
+    lines.extend(
+        variables
+            .iter()
+            .map(|(name, value)| format!("{name}={}", word(value))),
+    );
+    lines.push("\nsteps() {".into());
+    lines.extend(steps.iter().map(|step| format!("    {step}")));
+    lines.push("}\n".into());
+    let is_for_linter = |line: &&str| line.starts_with("# shellcheck shell");
+    lines.extend(functions.lines().skip_while(is_for_linter).map(str::to_owned));
+    lines.join("\n")
+}
+
+/// A line of a script.
+pub(super) fn call<'w>(function: &str, arguments: impl IntoIterator<Item = &'w str>) -> String {
+    arguments
+        .into_iter()
+        .fold(function.into(), |line, argument| line + " " + &word(argument))
+}
+
+fn word(text: &str) -> String {
+    if text.is_empty() { "''".into() } else { shell(text) }
+}
