@@ -131,6 +131,11 @@ pub(super) fn towards(
 ) -> Option<Option<Arc<ClientTls>>> {
     let of_url = std::mem::take(&mut reader.url_tls);
     let waives_name = of_url.waives_name;
+    if waives_name {
+        // The shown URL has no options for TLS.
+        let name = format!("{}.checks_name", above.path("tls"));
+        reader.shown.push((name, false.into()));
+    }
     let keys = of_url.keys(reader, above, keys);
     let keys = reader.made(above, "url", keys)?;
     let keys = keys.as_ref();

@@ -47,10 +47,15 @@ impl Endpoint {
     }
 
     /// With TLS, as for the key `upstream.tls` with this `ca_file`.
-    pub(crate) fn with_checked_tls(&self, authority: Option<PathBuf>) -> Result<Endpoint, UrlError> {
+    pub(crate) fn with_checked_tls(
+        &self,
+        authority: Option<PathBuf>,
+        waives_name: bool,
+    ) -> Result<Endpoint, UrlError> {
         let own = &self.places[0].tls_options;
         self.with_tls(&TlsOptions {
             ca: authority.or(own.ca.clone()),
+            waives_name,
             ..own.checking()
         })
     }

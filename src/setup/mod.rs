@@ -11,4 +11,5 @@ pub(crate) mod place;
 pub(crate) mod probe;
 mod stores;
 pub(crate) mod trial;
+mod upstream;
 pub(crate) mod verify;

@@ -27,7 +27,7 @@ fn only_a_write_that_a_rule_has_admitted_gets_the_secret() {
                 SECRET,
             ),
             (ask("GET", "/b/k").field("Fencing-Token", "2"), "mine"),
-            (put("/b", 2), "mine"),
+            (put("/", 2), "mine"),
         ] {
             gate.send(request.field("Referer", "mine")).is_ok();
             let (seen, _) = arrived

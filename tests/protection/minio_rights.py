@@ -61,7 +61,7 @@ def only_judge():
     other = Steps(sh(GATE, f"{INIT} -o other.yaml http://store:9000/logs"))
     sh(GATE, other.lines(""))
     alone = (DATA / "gate/fence.yaml").read_text()
-    assert "only with its keys" in sh(GATE, "! AWS_ACCESS_KEY_ID= fencegate init --add --name nightly http://store:9000/photos 2>&1")
+    assert "only with its keys" in sh(GATE, "! AWS_ACCESS_KEY_ID= AWS_SECRET_ACCESS_KEY= fencegate init --add --name nightly http://store:9000/photos 2>&1")
     more = Steps(sh(GATE, f"fencegate init --add --name nightly http://{STORE.address}:9000/photos"))
     assert more.hold.split("--via")[1] == steps.hold.split("--via")[1], more.hold
     sh(GATE, f"{more.serve}\n{more.lines('')}")

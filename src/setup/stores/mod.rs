@@ -15,7 +15,6 @@ mod spelling;
 mod sql;
 pub(super) mod step;
 mod tcp;
-mod upstream;
 
 use std::io;
 

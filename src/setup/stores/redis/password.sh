@@ -1,6 +1,8 @@
 # shellcheck shell=sh
 set -euf
 
+OF_ADMIN=${REDISCLI_AUTH:-}
+
 # Leaves the user only a password that the gate alone knows. A second run keeps that password.
 close() {
     if [ "$OF_GATE" != "$OF_JOB" ] && printf '%s\n' "$OF_GATE" | grep -qxE '[0-9a-f]{40}'; then
@@ -22,10 +24,10 @@ open() {
 # The user has both passwords until the gate, the replicas and the Sentinels use the new one. So the job works after each command.
 change_password() {
     # First see that each server allows the change, and can save it.
-    for SERVER in $SERVERS; do
+    for SERVER in ${SERVERS:?}; do
         # ACL SETUSER would create a user that is gone.
         ask "$NAME" ACL GETUSER
-        [ "$(printf '%s\n' "$SAID" | grep -v '^AUTH failed')" ] || stop "$SERVER has no user $NAME"
+        printf '%s\n' "$SAID" | grep -v '^AUTH failed' | grep -q . || stop "$SERVER has no user $NAME"
         must "$NAME" ACL SETUSER
         save
     done
@@ -114,7 +116,6 @@ command -v redis-cli >/dev/null || stop "it needs redis-cli"
 [ -w "$FILE_OF_GATE" ] || stop "run this as the owner of the gate's files"
 OF_GATE=$(password_in "$FILE_OF_GATE")
 OF_JOB=$(password_in "$FILE_OF_JOB")
-OF_ADMIN=${REDISCLI_AUTH:-}
 OF_SENTINELS=$OF_ADMIN
 [ -z "$FILE_OF_SENTINELS" ] || OF_SENTINELS=$(password_in "$FILE_OF_SENTINELS")
 steps

@@ -35,15 +35,17 @@ impl Closing {
     pub fn of_new(
         draft: &mut Draft,
         listener: &str,
-        product: Product,
+        bucket: &Location<'_>,
         keys: Option<&Keys>,
     ) -> io::Result<Closing> {
         Ok(match (draft.wishes.lock_down, keys) {
             (Some(LockDown::Network), _) | (None, None) => Closing::Network,
-            _ if product.has_conditions() => Closing::Secret {
+            _ if Product::of(bucket).has_conditions() => Closing::Secret {
                 file: draft.referer_file()?,
             },
             (_, None) => Closing::Network,
+            // Such a store may have no policy for all buckets.
+            (None, _) if bucket.path.is_empty() => Closing::Network,
             (_, Some(_)) if draft.wishes.role.source().is_some() => Closing::OwnUser { of_gate: None },
             (_, Some(keys)) => Closing::OwnUser {
                 of_gate: Some(KeyFiles::add(draft, listener, keys)?),

@@ -99,7 +99,7 @@ fn add_listener(
     let of_job = keys
         .map(|keys| KeyFiles::add(draft, &format!("{name}-job"), keys))
         .transpose()?;
-    let closing = Closing::of_new(draft, &name, product, keys)?;
+    let closing = Closing::of_new(draft, &name, &buckets[0], keys)?;
     let of_gate = match &closing {
         _ if draft.wishes.role.source().is_some() => None,
         Closing::OwnUser { of_gate } => of_gate.as_ref(),
@@ -151,10 +151,7 @@ fn listener_to_extend(
         known.any(|key| key.is_ok_and(|key| key == keys.access_key()))
     };
     let takes_job = |listener: &&Listener| match keys {
-        // A server that takes the same keys at the same address is the same, also under another name.
-        Some(keys) => {
-            has_keys(listener, keys) && listener.store().is_ok_and(|own| own.family() == url.family())
-        }
+        Some(keys) => has_keys(listener, keys) && listener.store().is_ok_and(|own| is_same_site(&own, url)),
         None => listener.clients.is_null() && listener.has_url_of(url),
     };
     let found = own.iter().find(takes_job);
@@ -172,6 +169,14 @@ fn listener_to_extend(
         (Some(_), _) | (None, None) => {}
     }
     Ok(found.cloned())
+}
+
+/// For two URLs that lead to the same address. The first part of a name with a dot may be a bucket.
+fn is_same_site(one: &Endpoint, other: &Endpoint) -> bool {
+    let names = [one.server_name(), other.server_name()];
+    let has_no_bucket = |name: &&str| !name.contains('.') || name.parse::<IpAddr>().is_ok();
+    one.family() == other.family()
+        && (names[0].eq_ignore_ascii_case(names[1]) || names.iter().all(has_no_bucket))
 }
 
 /// Under `--catch` or a proxy, the job keeps the store's own name. A store other than Amazon's may not look for a bucket in

@@ -2,11 +2,10 @@
 
 use std::io;
 
-use super::endpoint_of;
-use crate::base::percent::encoded;
+use super::draft::existing::Listener;
+use super::stores::endpoint_of;
 use crate::base::url::{Host, Parts};
 use crate::endpoint::{Endpoint, UrlError};
-use crate::setup::draft::existing::Listener;
 
 impl Listener {
     /// It has the TLS of the gate's connections, and no login.
@@ -20,12 +19,6 @@ impl Listener {
         if parts.scheme == "tcp" {
             parts.scheme = &self.protocol;
         }
-        // A database's URL can waive the check of the name only together with an authority.
-        let authority = self.upstream["tls"]["ca_file"]
-            .as_str()
-            .filter(|_| parts.rest.contains('?'));
-        let rest = authority.map(|file| format!("{}&sslrootcert={}", parts.rest, encoded(file)));
-        parts.rest = rest.as_deref().unwrap_or(parts.rest);
         self.with_tls(parts).map_err(io::Error::other)
     }
 
@@ -43,7 +36,8 @@ impl Listener {
             _ => endpoint_of(parts)?,
         };
         if tls.is_object() {
-            return url.with_checked_tls(tls["ca_file"].as_str().map(Into::into));
+            let authority = tls["ca_file"].as_str().map(Into::into);
+            return url.with_checked_tls(authority, tls["checks_name"] == false);
         }
         match url.with_and_without_tls() {
             Some([_, without]) => without,
