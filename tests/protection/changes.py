@@ -261,5 +261,23 @@ def redis_opened_by_a_new_password():
     assert failed() == ["direct-write"]
 
 
+def redis_with_mistakes():
+    """The job's first password looks as if a script had made it, and the user default has none."""
+    first = "0123456789" * 4
+    sh(STORE, "cat > redis.conf", f"protected-mode no\nuser job on >{first} ~* &* +@all\n")
+    start(STORE, "redis-server redis.conf")
+    until(GATE, "redis-cli -h store PING")
+    sh(GATE, f"REDISCLI_AUTH={first} fencegate init --name nightly --jobs job1 redis://job@store")
+    sh(GATE, f"echo {NEW_PASSWORD} > fence.redis-job-password")
+    run = "fencegate lock-down --run redis 2>&1"
+    assert "another run" in sh(GATE, f"! flock fence.redis-password {run}")
+    assert "takes clients without a password" in sh(GATE, run)
+    assert "WRONGPASS" in sh(JOB1, f"redis-cli -h store AUTH job {first}")
+    of_gate = sh(GATE, "cat fence.redis-password")
+    sh(STORE, "redis-cli CONFIG SET requirepass administrator")
+    assert "Warning" not in sh(GATE, f"REDISCLI_AUTH=administrator {run}")
+    assert sh(GATE, "cat fence.redis-password") == of_gate
+
+
 if __name__ == "__main__":
-    main(minio, redis, webdav, postgres, mariadb, redis_opened_by_a_new_password)
+    main(minio, redis, webdav, postgres, mariadb, redis_opened_by_a_new_password, redis_with_mistakes)

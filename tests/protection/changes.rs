@@ -35,6 +35,11 @@ fn a_second_run_closes_a_redis_that_a_new_password_has_opened() {
 }
 
 #[test]
+fn the_script_for_redis_keeps_no_password_of_the_job_and_tells_of_an_open_user() {
+    on_several_hosts("changes.py", "redis_with_mistakes");
+}
+
+#[test]
 #[ignore = "runs the table of who gets what eight times"]
 fn nobody_gains_anything_after_each_task_at_minio() {
     with_minio("changes.py", "minio");

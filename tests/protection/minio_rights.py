@@ -98,7 +98,9 @@ def mistakes():
     assert "another set-up" in sh(GATE, f"! {inside.lines('').strip()} 2>&1")
     assert writes(steps, "reports/day") == (True, False)
 
-    sh(GATE, f"openssl rand -hex 20 > fence.referer; fencegate reload -c fence.yaml\n{steps.lines('')}")
+    sh(GATE, "openssl rand -hex 20 > fence.referer; fencegate reload -c fence.yaml")
+    assert "earlier secret" in sh(GATE, "! fencegate lock-down --undo --run s3 2>&1")
+    sh(GATE, steps.lines(""))
     assert writes(steps, "reports") == (True, False) and len(policies()) == 1
 
     sh(GATE, f"mc admin user add store next {PASSWORD}; echo next > fence.s3-job-access-key")

@@ -54,7 +54,7 @@ pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &R
     servers.sentinels.sort();
     Ok(Step {
         text: by_password(account.user, request.direction, &request.run_line(&nodes[0].name)),
-        script: Some(account.script(listener, url, &servers, request.direction)),
+        script: Some(account.script(listener, url, &servers, request)),
     })
 }
 
@@ -115,13 +115,20 @@ impl Account<'_> {
         .filter(|account| account.of_job != account.of_gate)
     }
 
-    fn script(&self, listener: &Listener, url: &Endpoint, all: &Firewall, direction: Direction) -> String {
+    fn script(&self, listener: &Listener, url: &Endpoint, all: &Firewall, request: &Request) -> String {
         let upstream = &listener.upstream;
         let authority = url.authority().unwrap_or_default();
+        // Up to version 0.8, the gate's password had no prefix, so it can't be told from an earlier one of the job. But other
+        // gates would not learn of a new one.
+        let form_to_keep = match request.existing.may_have_several_gates() {
+            true => "(fencegate-)?[0-9a-f]{40}",
+            false => "fencegate-[0-9a-f]{40}",
+        };
         let variables = [
             ("NAME", self.user),
             ("FILE_OF_JOB", self.of_job),
             ("FILE_OF_GATE", self.of_gate),
+            ("FORM_TO_KEEP", form_to_keep),
             (
                 "SCHEME",
                 if url.checks_certificate() {
@@ -143,7 +150,7 @@ impl Account<'_> {
                 upstream["sentinel_password_file"].as_str().unwrap_or_default(),
             ),
         ];
-        let step = match direction {
+        let step = match request.direction {
             Direction::Close => "close",
             Direction::Open => "open",
         };

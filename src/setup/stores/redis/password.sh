@@ -5,13 +5,17 @@ OF_ADMIN=${REDISCLI_AUTH:-}
 
 # Leaves the user only a password that the gate alone knows. A second run keeps that password.
 close() {
-    if [ "$OF_GATE" != "$OF_JOB" ] && printf '%s\n' "$OF_GATE" | grep -qxE '[0-9a-f]{40}'; then
+    if [ "$OF_GATE" != "$OF_JOB" ] && printf '%s\n' "$OF_GATE" | grep -qxE "$FORM_TO_KEEP"; then
         NEW=$OF_GATE
     else
-        NEW=$(od -An -N20 -tx1 /dev/urandom | tr -d ' \n')
+        NEW=fencegate-$(od -An -N20 -tx1 /dev/urandom | tr -d ' \n')
     fi
     change_password
-    echo "Redis is locked down. Open connections stay logged in until CLIENT KILL USER $NAME."
+    echo "Only the gate has the password of $NAME. Open connections stay logged in until CLIENT KILL USER $NAME."
+    for SERVER in ${SERVERS:?}; do
+        send default "" "" ECHO | grep -q NOAUTH ||
+            echo "Warning: $SERVER takes clients without a password. If its user default may write, give that user a password." >&2
+    done
 }
 
 # Gives the user the job's password again.
@@ -24,7 +28,7 @@ open() {
 # The user has both passwords until the gate, the replicas and the Sentinels use the new one. So the job works after each command.
 change_password() {
     # First see that each server allows the change, and can save it.
-    for SERVER in ${SERVERS:?}; do
+    for SERVER in $SERVERS; do
         # ACL SETUSER would create a user that is gone.
         ask "$NAME" ACL GETUSER
         printf '%s\n' "$SAID" | grep -v '^AUTH failed' | grep -q . || stop "$SERVER has no user $NAME"
@@ -71,8 +75,8 @@ save() {
 
 must() {
     ask "$@"
-    has_ok || stop "$SERVER refuses $2 ${3:-$1}: ${SAID%%,*}.
-Put an administrator's password into REDISCLI_AUTH, and its user into ADMIN. For a hosted server, see docs/hosted-stores.md"
+    has_ok || stop "$2 ${3:-$1} has failed at $SERVER: ${SAID%%,*}.
+If that server runs, put an administrator's password into REDISCLI_AUTH, and its user into ADMIN. For a hosted server, see docs/hosted-stores.md"
 }
 
 # ask LAST_WORD WORD...
@@ -114,6 +118,9 @@ stop() {
 
 command -v redis-cli >/dev/null || stop "it needs redis-cli"
 [ -w "$FILE_OF_GATE" ] || stop "run this as the owner of the gate's files"
+# Two runs at once could leave one password at the store, and another one in the file.
+exec 9<"$FILE_OF_GATE"
+! command -v flock >/dev/null || flock -n 9 || stop "another run has not ended yet"
 OF_GATE=$(password_in "$FILE_OF_GATE")
 OF_JOB=$(password_in "$FILE_OF_JOB")
 OF_SENTINELS=$OF_ADMIN

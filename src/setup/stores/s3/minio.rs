@@ -213,6 +213,6 @@ fn about(url: &Endpoint) -> String {
 fn done(direction: Direction) -> &'static str {
     match direction {
         Direction::Close => "MinIO is locked down. See that it holds with fencegate verify.",
-        Direction::Open => "This file denies the job no direct write at MinIO any more.",
+        Direction::Open => "MinIO takes direct writes of the job again.",
     }
 }

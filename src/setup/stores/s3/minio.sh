@@ -38,7 +38,7 @@ deny() {
 
 # find_earlier KIND ACCESS_KEY PLACE...
 # Finds the denials of an earlier set-up for these places and the key's user. They would stop this gate too.
-# KIND is `all`, or `unconditional` for those of version 0.8 and before.
+# KIND is `all`, or `unconditional` for those of version 0.8 and before. It stops at any other denial for these places.
 find_earlier() {
     KIND=$1
     EARLIER=
@@ -51,12 +51,14 @@ find_earlier() {
     for POLICY in $(values policyName "$INFO" | tr , '\n' | grep -E '^fencegate-[0-9a-f]{8}-'); do
         case $POLICY in "$PREFIX"*) continue ;; esac
         TEXT=$(ask policy info "$POLICY")
-        case $KIND,$TEXT in unconditional,*aws:Referer*) continue ;; esac
         PLACES=$(values Resource "$TEXT" | grep /) || continue
         [ "$(printf '%s\n' "$PLACES" | overlapping "$@")" ] || continue
+        CURE="If nothing needs it any more: mc admin policy detach $ALIAS $POLICY --user $NAME"
+        case $KIND,$TEXT in unconditional,*aws:Referer*)
+            stop "$POLICY of another set-up, or of an earlier secret, still closes these places. $CURE" ;;
+        esac
         if printf '%s\n' "$PLACES" | grep -qvFx -- "$OWN"; then
-            stop "$POLICY of another set-up closes some of these places, but not the same ones. If that set-up has ended:
-mc admin policy detach $ALIAS $POLICY --user $NAME"
+            stop "$POLICY of another set-up closes some of these places, but not the same ones. $CURE"
         fi
         EARLIER="$EARLIER $POLICY"
     done
@@ -133,6 +135,8 @@ user_of() {
         mc admin user info "$ALIAS" "$PARENT" >/dev/null 2>&1; then
         echo "$PARENT"
     else
+        # This stops first if MinIO doesn't answer.
+        admin policy list
         stop "MinIO has no user for the key $1. No policy binds root or a service account of root, so give the job a user"
     fi
 }
@@ -163,8 +167,8 @@ ask() {
     COMMAND="$1 $2"
     shift 2
     # shellcheck disable=SC2086 # The command has two words.
-    SAID=$(mc admin $COMMAND "$ALIAS" "$@" --json 2>&1) || stop "mc admin $COMMAND $ALIAS $*: $(values message "$SAID" | tr '\n' ' ')
-The alias $ALIAS needs an administrator's keys. MinIO changes no policy of a disabled user, so enable or remove such a user"
+    SAID=$(mc admin $COMMAND "$ALIAS" "$@" --json 2>&1) || stop "mc admin $COMMAND $ALIAS $*: $(values message "$(printf %s "$SAID" | sed 's/\\"//g')" | tr '\n' ' ')
+MinIO must run, and the alias $ALIAS needs an administrator's keys. MinIO changes no policy of a disabled user, so enable or remove such a user"
     printf '%s\n' "$SAID"
 }
 
