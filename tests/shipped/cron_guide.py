@@ -28,6 +28,9 @@ def run(given):
     [archive] = gate.path("/root").glob("fencegate-*/")
     guide = Guide(archive / "docs/cron-job.md")
     protect(guide, gate, jobs)
+    with check("the settings for a long job work"):
+        guide.run(gate, "shutdown_timeout")
+        guide.run(jobs[0], "--ttl 5m")
     with check("the gate moves into the archive's unit, and keeps its marks"):
         move_into_unit(guide, gate, archive)
         sh(jobs[0], "./nightly")
