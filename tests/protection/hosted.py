@@ -182,7 +182,7 @@ def elasticache():
 
     steps = Steps.begin(f"{INIT} redis://db --lock-down account -o usual.yaml", job)
     done = attempt(GATE, "sh", steps.lines(""))
-    assert done.returncode == 1 and "refuses ACL SETUSER" in done.stderr and "hosted-stores.md" in done.stderr, done
+    assert done.returncode == 1 and "ACL SETUSER has failed" in done.stderr and "hosted-stores.md" in done.stderr, done
     steps.assert_open()
 
     def fail_over():
