@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use hyper::Request;
 use serde_json::{Value, json};
+use tokio::net::TcpSocket;
 
 use crate::cli::failed::Failed;
 use crate::cli::process::{because, make_folder, start_logged, this_program, wait_for};
@@ -23,6 +24,8 @@ struct Trial {
     admin: SocketAddr,
     /// That of each listener, by its name.
     ports: BTreeMap<String, u16>,
+    /// They keep the addresses from other programs. Otherwise another gate could say that this one is ready.
+    _reserved: Vec<TcpSocket>,
 }
 
 /// `text` is the whole configuration that is about to be written.
@@ -41,26 +44,17 @@ pub(super) async fn run(draft: &Draft, text: &str) -> Result<(), Failed> {
 }
 
 async fn with_gate(draft: &Draft, text: &str, folder: &Path, log: &Path) -> Result<(), Failed> {
-    let mut tries_left = 3;
-    let (trial, _gate) = loop {
-        let trial = Trial::new(draft, text).map_err(because("no port is free for a trial"))?;
-        let file = folder.join("trial.yaml");
-        std::fs::write(&file, trial.settings.to_string())
-            .map_err(because("a trial needs a file in TMPDIR"))?;
-        let mut command = this_program()?;
-        command
-            .args(["serve", "-c"])
-            .arg(&file)
-            .env_remove("NOTIFY_SOCKET");
-        let mut gate = start_logged(&mut command, log)?;
-        let is_ready = async || is_ready(trial.admin).await.ok().filter(|is_ready| *is_ready);
-        match wait_for("the gate of the trial", &mut gate, log, is_ready).await {
-            Ok(_) => break (trial, gate),
-            // Another program may have taken one of its ports.
-            Err(_) if tries_left > 0 && gate.id().is_none() => tries_left -= 1,
-            Err(failed) => return Err(failed),
-        }
-    };
+    let trial = Trial::new(draft, text).map_err(because("no port is free for a trial"))?;
+    let file = folder.join("trial.yaml");
+    std::fs::write(&file, trial.settings.to_string()).map_err(because("a trial needs a file in TMPDIR"))?;
+    let mut command = this_program()?;
+    command
+        .args(["serve", "-c"])
+        .arg(&file)
+        .env_remove("NOTIFY_SOCKET");
+    let mut gate = start_logged(&mut command, log)?;
+    let is_ready = async || is_ready(trial.admin).await.ok().filter(|is_ready| *is_ready);
+    wait_for("the gate of the trial", &mut gate, log, is_ready).await?;
     for way in &draft.ways {
         if let Err(mismatch) = way.compare(draft, trial.ports[&way.listener]).await {
             let said = std::fs::read_to_string(log).unwrap_or_default();
@@ -81,10 +75,9 @@ async fn with_gate(draft: &Draft, text: &str, folder: &Path, log: &Path) -> Resu
 impl Trial {
     fn new(draft: &Draft, text: &str) -> io::Result<Trial> {
         let whole = as_written(text).ok_or(io::ErrorKind::InvalidData)?;
-        // They stay open until all are chosen, so that no port comes twice.
         let mut sockets = Vec::new();
         let mut free_address = |ip: IpAddr| {
-            sockets.push(TcpListener::bind((ip, 0))?);
+            sockets.push(reserve(ip)?);
             sockets[sockets.len() - 1].local_addr()
         };
         let (mut listeners, mut ports) = (Vec::new(), BTreeMap::new());
@@ -111,6 +104,7 @@ impl Trial {
             settings,
             admin,
             ports,
+            _reserved: sockets,
         })
     }
 
@@ -124,6 +118,17 @@ impl Trial {
             false => CURE,
         }
     }
+}
+
+/// A free port. The socket doesn't listen, so the gate can.
+fn reserve(ip: IpAddr) -> io::Result<TcpSocket> {
+    let socket = match ip {
+        IpAddr::V4(_) => TcpSocket::new_v4()?,
+        IpAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(SocketAddr::new(ip, 0))?;
+    Ok(socket)
 }
 
 /// The listener without the demands that only the job's hosts can meet.
