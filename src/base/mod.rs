@@ -11,6 +11,7 @@ pub(crate) mod home;
 pub mod idle;
 pub mod json;
 pub(crate) mod labels;
+#[cfg(not(fence_loom))]
 pub(crate) mod lock_down;
 pub(crate) mod pause;
 pub mod per_thread;
