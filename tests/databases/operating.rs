@@ -242,7 +242,7 @@ fn mistakes_in_the_configuration_are_named() {
 
 #[test]
 fn rule_for_transactions_is_checked_and_explained() {
-    let documented = page("tests/pools/released/fence.yaml");
+    let documented = page("examples/recipes/fence.yaml");
     let told = run(
         &documented,
         "explain --listener mysql --resource order/7 --token 34 user=app",
@@ -294,7 +294,7 @@ fn rule_for_transactions_is_checked_and_explained() {
 fn a_floor_over_all_names_is_not_cured_by_a_prefix() {
     let job =
         "\n      - { name: job, match: { keys: report }, resource: report, token: { connection: true } }";
-    let config = page("tests/pools/released/fence.yaml") + job;
+    let config = page("examples/recipes/fence.yaml") + job;
     let password = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&password, "secret").unwrap();
     let config = config.replace("gate.password", password.path().to_str().unwrap());

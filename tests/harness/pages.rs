@@ -31,8 +31,8 @@ pub fn all() -> Vec<(String, String)> {
         "examples/",
         "examples/django/",
         "examples/go/",
+        "examples/recipes/",
         "examples/spring/",
-        "tests/pools/released/",
     ] {
         for entry in fs::read_dir(at(folder)).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();

@@ -1,4 +1,4 @@
-"""Shows that a driver's own queries need no token, and that its parameters work in the statements of docs/pools.md.
+"""Shows that a driver's own queries need no token, and that its parameters work in the statements of examples/recipes.
 
 A program of with_drivers/ gets: VARIANT URL FENCE UPDATE RESOURCE. It connects and checks its connection. For the tokens
 34, 33 and 35, it runs FENCE and UPDATE in a transaction, and prints one line: `done` or the error.

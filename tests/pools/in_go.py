@@ -18,7 +18,7 @@ func isDocumented(err error) bool {{
 
 
 def program():
-    assert (page.ROOT / EXAMPLE / "token.lua").read_text() == page.FILES["token.lua"], "the page has another token.lua"
+    assert (page.ROOT / EXAMPLE / "token.lua").read_text() == page.FILES["token.lua"], "examples/recipes has another token.lua"
     recipe = page.with_points("orders.go", (page.ROOT / EXAMPLE / "orders.go").read_text())
     refusal = REFUSAL.format(page.refusal("pgx"), page.refusal("go-sql-driver/mysql"))
 

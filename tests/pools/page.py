@@ -1,13 +1,11 @@
-"""Takes the recipes out of docs/pools.md and released/. It changes their ports, and adds the points at which a worker can pause."""
+"""Copies the recipes of examples/recipes. It changes their ports, and adds the points at which a worker can pause."""
 
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 TEXT = (ROOT / "docs/pools.md").read_text()
-# A block of the page is a file if its first line is a comment with the file's name.
-FILES = dict(re.findall(r"(?ms)^```\w+\n(?:#|//|--) (\S+)\n(.*?)^```", TEXT))
-FILES |= {file.name: file.read_text() for file in (ROOT / "tests/pools/released").glob("*.*")}
+FILES = {file.name: file.read_text() for file in (ROOT / "examples/recipes").glob("*.*") if file.is_file()}
 # The page's rule, for both databases.
 PASSING = (ROOT / "examples/fence.yaml").read_text()
 
@@ -18,7 +16,7 @@ POINTS = {
     "locks.py": LOCK,
     "with_sqlalchemy.py": SQL,
     "with_django.py": {"read": r"objects\.get", "written": r"\.save"},
-    "with_redis.py": {"read": r"\.get\("},
+    "with_redis.py": {"read": r"read\.execute"},
     "locks.mjs": LOCK,
     "with-pg.mjs": SQL,
     "with-mysql2.mjs": SQL,
@@ -66,7 +64,7 @@ def gate_user(server):
 
 def refusal(client):
     """The expression that is true if `error` is a refusal."""
-    return re.search(rf"(?m)^\| {re.escape(client)} \| `(.*)` \|$", TEXT + FILES["README.md"])[1]
+    return re.search(rf"(?m)^\| {re.escape(client)} \| `(.*)` \|$", FILES["README.md"])[1]
 
 
 def with_ports(text, ports):

@@ -1,4 +1,4 @@
-"""Runs the recipes of docs/pools.md and released/ with their real libraries and servers, and a bank on each store.
+"""Runs the recipes of examples/recipes with their real libraries and servers, and a bank on each store.
 
     FENCEGATE_BIN=target/debug/fencegate /usr/bin/python3 -B tests/pools/run.py [NAME…]
 

@@ -134,23 +134,22 @@ def pools():
     guide.assert_all_used("sh", "sql", "yaml", "text")
     assert (ROOT / "examples/fence.yaml").read_text().startswith(guide.text("version: 2"))
     sh(STORE, f"fencegate guard postgres orders 'order/{{id}}' --remove | {PSQL} shop")
-    guide.save(STORE, "token.lua")
-    with_three_users(ROOT / "tests/pools/released")
+    with_three_users(ROOT / "examples/recipes")
 
 
-def with_three_users(released):
+def with_three_users(recipes):
     """The setup for pools that needs no guard."""
-    for name in ["locks.py", "with_sqlalchemy.py", "totals.py"]:
-        shutil.copy(released / name, DATA / "store")
-    configuration = (released / "fence.yaml").read_text()
-    rules = "rules:\n" + textwrap.indent((released / "web-rule.yaml").read_text(), " " * 6)
+    for name in ["token.lua", "locks.py", "with_sqlalchemy.py", "totals.py"]:
+        shutil.copy(recipes / name, DATA / "store")
+    configuration = (recipes / "fence.yaml").read_text()
+    rules = "rules:\n" + textwrap.indent((recipes / "web-rule.yaml").read_text(), " " * 6)
     said = sh(STORE, "cat > fence.yaml && fencegate check -c fence.yaml 2>&1", configuration.replace("rules:\n", rules, 1))
     assert "one lock service" in said and "by a prefix" not in said, said
     # The running gate has only the first listener.
     sh(STORE, "sed -i '/name: mysql/,$d' fence.yaml && fencegate reload")
     url = "postgresql+psycopg://app:secret@127.0.0.1:5433/shop"
     sh(STORE, f"DATABASE_URL={url} python3 -c 'from with_sqlalchemy import pay; pay(7, 10)'")
-    sh(STORE, f"{PSQL} shop", (released / "users.sql").read_text())
+    sh(STORE, f"{PSQL} shop", (recipes / "users.sql").read_text())
     assert sh(STORE, "python3 totals.py") == "10\n"
     psql = 'psql postgres://{}:secret@127.0.0.1:{}/shop -c BEGIN -c "{}" 2>&1'.format
     assert "stale-token" in sh(STORE, "! " + psql("app", 5433, "SET LOCAL fencegate.resource = 'order/7'; SET LOCAL fencegate.token = '1'"))

@@ -137,7 +137,7 @@ fn a_gate_that_starts_later_does_not_wait_again_for_a_killed_one() {
 
 /// A configuration for pools, with a listener for each store.
 fn recipe() -> String {
-    pages::page("tests/pools/released/fence.yaml").replace("gate.password", &PKI.show("password"))
+    pages::page("examples/recipes/fence.yaml").replace("gate.password", &PKI.show("password"))
 }
 
 #[test]

@@ -1,3 +1,4 @@
+from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
@@ -7,7 +8,7 @@ locks = redis.Redis(host="127.0.0.1", port=6379)
 draw = locks.register_script(Path("token.lua").read_text())
 
 @contextmanager
-def locked(name):
+def locked(name: str) -> Iterator[str]:
     lock = locks.lock(name, timeout=30)
     lock.acquire()
     try:

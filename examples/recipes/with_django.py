@@ -8,7 +8,7 @@ FENCE = {
     "mysql": "SET fencegate = ON, @fencing_resource = %s, @fencing_token = %s",
 }[connection.vendor]
 
-def pay(order, amount):
+def pay(order: int, amount: int) -> None:
     name = f"order/{order}"
     with locked(name) as token, transaction.atomic(durable=True), connection.cursor() as cursor:
         cursor.execute(FENCE, [name, token])

@@ -10,7 +10,7 @@ FENCE = {
     "mysql": "SET fencegate = ON, @fencing_resource = :name, @fencing_token = :token",
 }[engine.dialect.name]
 
-def pay(order, amount):
+def pay(order: int, amount: int) -> None:
     name = f"order/{order}"
     with locked(name) as token, engine.begin() as db:
         db.execute(text(FENCE), {"name": name, "token": token})
