@@ -186,6 +186,18 @@ fn every_page_that_a_message_or_a_comment_names_exists() {
     assert!(seen > 0);
 }
 
+/// `tests/protection/guide.py` says what counts as the output of a block.
+#[test]
+fn a_page_shows_output_only_if_a_scene_compares_it() {
+    let scripts = ["changes.py", "guides.py", "hosted.py"];
+    let scenes = scripts.map(|name| pages::page(&format!("tests/protection/{name}")));
+    for (path, text) in pages::all() {
+        let opening = format!("guide = Guide(\"{path}\")");
+        let is_followed = scenes.iter().any(|scene| scene.contains(&opening));
+        assert!(is_followed || !text.contains("\n```\n\n```text\n"), "{path}");
+    }
+}
+
 #[test]
 fn the_manual_names_no_earlier_version() {
     let mut manual = pages::all();

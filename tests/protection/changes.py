@@ -147,6 +147,7 @@ class Month:
     def new_host(self):
         FILE.write_text(FILE.read_text().replace("cidr: [", f"cidr: [{JOB2.address}, "))
         self.guide.run(GATE, "fencegate reload", lambda command: f"{self.variables} {command}")
+        self.guide.assert_all_compared()
         self.jobs.append("another host")
 
     def new_place(self):

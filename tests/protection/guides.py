@@ -1,6 +1,6 @@
 """Follows the README, the guides and the runbook for a restored lock service, with real stores.
 
-tests/clusters runs the guide for clusters, tests/pools the further recipes for pools, and tests/clients/lock_down.rs
+tests/clusters runs the guide for clusters, tests/pools the recipes for pools, and tests/clients/lock_down.rs
 those for a lock-down.
 """
 
@@ -16,12 +16,16 @@ from guide import ROOT, Guide, named
 from hosts import GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
 from init import PASSWORD, Steps
 from servers import ACCESS, PSQL, start_minio, start_postgres
-from setting import DATA, PATIENCE
+from setting import DATA, LOGS, PATIENCE
 
 
 def readme():
-    Guide("README.md").run(GATE, "fencegate init")
+    guide = Guide("README.md")
+    assert list(guide.blocks)[:2] == ["cargo run -- demo\n", ".ci/setup && .ci/test\n"]
+    guide.run(GATE, "demo", lambda command: command.replace("cargo run --", "fencegate"))
+    guide.run(GATE, "fencegate init")
     assert sh(GATE, "redis-cli -p 7379 GET report") == "new\n"
+    guide.assert_all_compared()
 
 
 def concepts():
@@ -53,14 +57,14 @@ def cron_job():
     guide = Guide("docs/cron-job.md")
     for host in [GATE, JOB1, JOB2]:
         guide.save(host, "job", "job.env", "nightly", change=lambda text: text.replace("=SECRET", f"={PASSWORD}"))
-    guide.run(GATE, "fencegate init", lambda command: command + " >> printed")
-    steps = Steps(sh(GATE, "cat printed"))
+    steps = Steps(guide.run(GATE, "fencegate init"))
     assert len(steps.text.splitlines()) <= 42 and len(steps.text.split()) <= 460, steps.text
     until(GATE, "fencegate health --ready")
     for printed, part in [(steps.hold, "# nightly\n"), (steps.verify, "fencegate verify")]:
         assert " ".join(printed.split()) in " ".join(guide.text(part).replace("\\", "").replace('"$@"', "").split()), printed
     sh(STORE, f"{PSQL} app", steps.preparation)
-    guide.run(JOB1, "chmod")
+    assert guide.run(JOB1, "chmod") == ""
+    guide.run(GATE, "fences list")
     places = json.loads(sh(JOB1, f". ./job.env; ! {steps.verify} --json"))["places"]
     assert [[one["check"] for one in place["checks"] if one["result"] == "fails"] for place in places] == [["direct-write"]] * 2
     ACCESS.write_text(steps.lines("host ") + ACCESS.read_text())
@@ -165,6 +169,8 @@ def election():
     guide.save(GATE, "indexer")
     guide.run(GATE, "chmod")
     guide.run(GATE, "etcdctl del")
+    assert "its number is 2\n" in (LOGS / "all").read_text()
+    guide.run(GATE, "Fencing-Token")
     _, first, second = guide.background
     assert first.wait(PATIENCE) == 76 and second.poll() is None
     guide.assert_all_used()
@@ -177,7 +183,7 @@ def data_lake():
     (DATA / ".cargo/bin/aws").symlink_to(f"{sys.argv[2]}/awscli/bin/aws")
     guide = Guide("docs/data-lake.md")
     guide.save(STORE, "lake.yaml")
-    for part in ["fencegate serve", "HOLD=", "fencegate verify"]:
+    for part in ["fencegate serve", "HOLD=", "fences list", "fencegate verify"]:
         guide.run(STORE, part)
     assert sh(GATE, "mc find store/lake").split() == ["store/lake/old/a.csv", "store/lake/report/a.csv"]
     guide.assert_all_used()
@@ -194,7 +200,7 @@ def lock_down():
     until(STORE, f"test $({sleepers} | wc -l) = 2")
 
     guide = Guide("docs/lock-down.md")
-    guide.run(JOB1, "fails: open")
+    guide.run(JOB1, "# fails")
     ACCESS.write_text(guide.text("host  app").replace("10.0.0.5", GATE.address) + ACCESS.read_text())
     sh(STORE, f"{PSQL} app", guide.text("pg_reload_conf").replace("10.0.0.5", GATE.address))
     own.wait(PATIENCE)
@@ -207,6 +213,7 @@ def lock_down():
 def going_live():
     sh(GATE, f"mkdir -p files/scratch && ln -s {ROOT}/config")
     start(GATE, "rclone serve webdav files --addr 127.0.0.1:9000")
+    until(GATE, "curl http://127.0.0.1:9000")
     guide = Guide("docs/going-live.md")
     for step in "123":
         guide.run(GATE, f"adoption-{step}")
@@ -243,6 +250,7 @@ def restored_lock_service():
     sh(GATE, f"fencegate fences raise {old['resource']} 999 && ! {job}")
     guide.run(GATE, "fences reset ", unasked)
     sh(GATE, job)
+    guide.assert_all_compared()
 
 
 def first_gate():

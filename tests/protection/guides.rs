@@ -1,10 +1,11 @@
-//! The commands of the README and the guides, as they are written there. `guides.py` has the steps.
+//! The commands of the README and the guides, as they are written there, and the output that these pages show.
+//! `guides.py` has the steps.
 
 use super::with_programs;
 use crate::harness::backends::installed;
 
 #[test]
-fn the_readme_protects_a_first_job() {
+fn the_readme_shows_the_demo_and_protects_a_first_job() {
     follow("readme", &[]);
 }
 

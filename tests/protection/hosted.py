@@ -7,6 +7,7 @@ import sys
 
 import providers
 import sts
+from guide import Guide
 from hosts import AS_SERVER, GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
 from init import PASSWORD, Steps, indented
 from providers import CA, A, B, C, Postgres, certify, point, start_nginx, start_redis
@@ -58,6 +59,10 @@ def rds():
     sh(JOB1, steps.hold.split(" --via")[0].replace("--strict", "--no-via") + " -- true")
     assert attempt(GATE, psql("admin"), steps.lines("\\set", "DO")).returncode == 3
     assert "lacks the lines" in sh(STORE, f"! psql -h {DATA}/store/pg -U provider app 2>&1", steps.lines("\\set", "DO"))
+
+    guide = Guide("docs/hosted-stores.md")
+    guide.run(GATE, "fencegate init", lambda command: command.replace("FILE", str(CA)) + " -o guide.yaml")
+    guide.assert_all_used()
 
     steps = Steps.begin(INIT + url, INSERT)
     assert "pg_hba.conf" not in steps.text, steps.text

@@ -56,10 +56,10 @@ def install(machine, archive):
 def protect(guide, gate, jobs):
     with check("init and serve start the gate"):
         guide.save(gate, "job.env", change=with_password)
-        guide.run(gate, "fencegate init", lambda command: command + " >> printed")
+        printed = guide.run(gate, "fencegate init")
         # `Steps` checks the new configuration on the gate's host, which is a machine here.
         with patch("init.GATE", gate):
-            steps = Steps(sh(gate, "cat printed"))
+            steps = Steps(printed)
         until(gate, "fencegate health --ready")
     with check("the job writes to both stores from each host"):
         sh(STORE, f"{PSQL} app", steps.preparation)
@@ -67,6 +67,7 @@ def protect(guide, gate, jobs):
             guide.save(machine, "job", "job.env", "nightly", change=with_password)
             guide.run(machine, "chmod")
             timers.assert_last_writer(machine)
+        guide.run(gate, "fences list")
     with check("after the lock-down, verify passes on each host"):
         ACCESS.write_text(steps.lines("host ") + ACCESS.read_text())
         sh(STORE, f"{PSQL} app", steps.blocks[1])
