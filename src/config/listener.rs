@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::across::check_across;
 use super::client::Access;
+use super::common::Common;
 use super::kinds::Optional;
 use super::problem::At;
 use super::reader::{Item, Map, Places, Reader};
@@ -72,6 +73,8 @@ pub struct Listener {
     pub(crate) role: Option<Arc<Role>>,
     /// The warnings about its whole configuration, for the admin address.
     pub(crate) all_warnings: OnceLock<Arc<[String]>>,
+    /// What it uses together with the other listeners of its configuration.
+    pub(crate) common: Arc<Common>,
     /// Set when all listeners are read.
     all_binds: OnceLock<Arc<[SocketAddr]>>,
     pub(super) places: Places,
@@ -117,6 +120,15 @@ impl Upstream {
         self.url == earlier.url || self.url.names_several() || earlier.url.names_several()
     }
 
+    /// Whether a connection of the one would do for the other.
+    pub(crate) fn connects_like(&self, other: &Upstream) -> bool {
+        let has_same_tls = match (&self.tls, &other.tls) {
+            (Some(own), Some(other)) => own.is_like(other),
+            (own, other) => own.is_none() && other.is_none(),
+        };
+        self.url == other.url && self.connect_timeout == other.connect_timeout && has_same_tls
+    }
+
     /// One of its several servers.
     pub(crate) fn at(&self, server: &Url) -> Upstream {
         let host = server.host().unwrap_or_default();
@@ -147,13 +159,13 @@ section! {
 }
 
 section! {
-    /// The keys that the backends of all protocols have.
+    /// The keys that the stores of all protocols have.
     pub struct UpstreamKeys = "an upstream" {
-        /// How long it may take to connect to the backend, including the TLS handshake.
+        /// How long it may take to connect to the store, including the TLS handshake.
         connect_timeout: Positive = "2s",
-        /// How many connections to the backend may be open at the same time.
+        /// How many connections to the store may be open at the same time.
         max_connections: Count = "1024",
-        /// TLS between fencegate and the backend. It is on if the URL asks for it, or if this key is there;
+        /// TLS between fencegate and the store. It is on if the URL asks for it, or if this key is there;
         /// `tls: {}` is enough. HTTP needs https://.
         tls: Optional<ClientTlsKeys>,
     }
@@ -217,6 +229,7 @@ impl ListenerKeys {
             access: reader.access.clone(),
             behaviour: reader.behaviour,
             all_warnings: OnceLock::new(),
+            common: Arc::clone(&reader.common),
             all_binds: OnceLock::new(),
             role: None,
             places: self.places.clone(),

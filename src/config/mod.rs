@@ -11,8 +11,10 @@
 mod access;
 mod across;
 mod client;
+mod common;
 mod cover;
 mod credentials;
+mod dialects;
 mod expand;
 mod exposure;
 mod expressions;
@@ -57,6 +59,7 @@ use std::time::Duration;
 use serde_json::Value as Json;
 
 pub(crate) use self::client::{Client, Comparison};
+pub(crate) use self::common::Common;
 pub(crate) use self::cover::Cover;
 pub use self::credentials::{Credentials, EXCLUDED_CLIENT, SecretFiles};
 pub use self::key::{Kind, Scalar, Section};
@@ -291,7 +294,7 @@ fn root_keys() -> Vec<Key> {
     let mut keys = ProcessKeys::keys();
     keys.push(Key {
         name: "listeners",
-        text: "The listeners. Each one takes requests on one address, for one backend.".to_owned(),
+        text: "The listeners. Each one takes requests on one address, for one store.".to_owned(),
         shape: Shape::Listeners,
         default: None,
         required: true,

@@ -131,6 +131,7 @@ pub struct Reader {
     pub(super) guards: Arc<Guards>,
     /// What `version` means. It is read before the listeners too.
     pub(crate) behaviour: Behaviour,
+    pub(super) common: Arc<super::Common>,
     /// Each value with its path.
     pub(super) shown: Vec<(String, Json)>,
     /// For advice about a key of another protocol.

@@ -1,26 +1,36 @@
 //! Asks one server again and again what it is. Each server has a task and a connection of its own, so a server
-//! that hangs delays no other's answer.
+//! that hangs delays no other's answer. Listeners with the same server and login share both.
 
 use std::fmt;
 use std::io;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::base::pause::Pause;
-use crate::config::Url;
+use crate::config::{Common, Url};
 
 /// A server, and the gate's own login there.
 pub(crate) trait Member: Send + Sync + 'static {
     /// A connection after its login.
     type Link: Send;
-    type Answer: Send + 'static;
+    type Answer: Clone + Send + Sync + 'static;
+
+    /// Whether both would get the same answers, and the same errors.
+    fn is_like(&self, other: &Self) -> bool;
 
     fn open(&self) -> impl Future<Output = Result<Self::Link, PollError>> + Send;
 
     fn ask(&self, link: &mut Self::Link) -> impl Future<Output = Result<Self::Answer, PollError>> + Send;
+
+    /// Notifies `hurry` whenever the server announces news, for ever.
+    fn listen(&self, _hurry: &Notify) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
 }
 
 /// Why a server has given no answer.
@@ -46,7 +56,7 @@ pub(crate) struct Polled<A> {
 }
 
 /// How a server is asked.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct PollTimes {
     /// The pause between an answer and the next question.
     pub(crate) pause: Duration,
@@ -62,12 +72,65 @@ impl PollTimes {
     }
 }
 
-/// Sends each answer with this label, until nobody takes them. `hurry` ends a pause.
+/// The task that asks one member. It ends when this is dropped.
+struct Asker<M: Member> {
+    member: Arc<M>,
+    times: PollTimes,
+    latest: watch::Receiver<Option<Polled<M::Answer>>>,
+    _task: JoinSet<()>,
+}
+
+/// Sends each answer with this label, until nobody takes them. `member` gives the login of this moment, because a
+/// password can change.
 pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
+    common: Arc<Common>,
+    member: impl Fn() -> M,
+    times: PollTimes,
+    (label, answers): (L, Answers<L, M>),
+) {
+    loop {
+        let wanted = member();
+        let fits = |asker: &Asker<M>| asker.times == times && asker.member.is_like(&wanted);
+        let asker = common.find_or_add(fits, || Asker::start(member(), times));
+        let mut latest = asker.latest.clone();
+        while asker.member.is_like(&member()) {
+            let polled = latest.borrow_and_update().clone();
+            if let Some(polled) = polled
+                && answers.send((label.clone(), polled)).await.is_err()
+            {
+                return;
+            }
+            if latest.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+impl<M: Member> Asker<M> {
+    fn start(member: M, times: PollTimes) -> Asker<M> {
+        let (member, mut task) = (Arc::new(member), JoinSet::new());
+        let (answers, latest) = watch::channel(None);
+        let asked = Arc::clone(&member);
+        task.spawn(async move {
+            let hurry = Notify::new();
+            tokio::join!(poll(&*asked, times, &hurry, answers), asked.listen(&hurry));
+        });
+        Asker {
+            member,
+            times,
+            latest,
+            _task: task,
+        }
+    }
+}
+
+/// Asks for ever. `hurry` ends a pause.
+async fn poll<M: Member>(
     member: &M,
     times: PollTimes,
     hurry: &Notify,
-    (label, answers): (L, Answers<L, M>),
+    answers: watch::Sender<Option<Polled<M::Answer>>>,
 ) {
     let mut link = None;
     loop {
@@ -79,7 +142,7 @@ pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
             Ok(asked) => asked,
             Err(_late) => {
                 let answer = silent();
-                let _ends_below = answers.send((label.clone(), Polled { answer, asked_at })).await;
+                answers.send_replace(Some(Polled { answer, asked_at }));
                 asking.await
             }
         };
@@ -97,13 +160,7 @@ pub(crate) async fn keep_asking<M: Member, L: Clone + Send>(
             Err(PollError::Down | PollError::Silent(_)) => Pause::jittered(times.pause),
             Ok(_) => times.pause,
         };
-        if answers
-            .send((label.clone(), Polled { answer, asked_at }))
-            .await
-            .is_err()
-        {
-            return;
-        }
+        answers.send_replace(Some(Polled { answer, asked_at }));
         // Neither branch loses anything.
         tokio::select! {
             () = sleep(pause) => {}

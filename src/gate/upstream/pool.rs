@@ -189,6 +189,11 @@ impl Pool {
         Pool { slots, ..self }
     }
 
+    /// Whether no core has a connection of this listener.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.slots.are_all_free()
+    }
+
     /// Whether the connection counts towards this pool's limit.
     pub(crate) fn counts(&self, conn: &Conn) -> bool {
         Arc::ptr_eq(&self.slots, &conn.slot.slots)

@@ -242,6 +242,12 @@ impl Slots {
         }
     }
 
+    pub(super) fn are_all_free(&self) -> bool {
+        [&self.common, &self.reserved]
+            .iter()
+            .all(|share| share.open.load(Ordering::Relaxed) == 0)
+    }
+
     /// Counts one more connection, if there is room. Gives whether it is a reserved one.
     fn enter(&self, what: Use) -> Option<bool> {
         if self.common.enter() {

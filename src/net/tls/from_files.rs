@@ -64,6 +64,10 @@ impl<C> FromFiles<C> {
         }
     }
 
+    pub(super) fn has_files_of(&self, other: &Self) -> bool {
+        self.files == other.files
+    }
+
     pub fn get(&self) -> Arc<C> {
         Arc::clone(&self.now.read().0)
     }

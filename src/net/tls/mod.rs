@@ -206,6 +206,8 @@ pub struct ClientTls {
     /// `None` until [`ClientTls::for_host`] has named one of several servers.
     name: Option<ServerName<'static>>,
     held: Arc<FromFiles<ClientConfig>>,
+    /// What it was loaded with beside its files, and its protocol for ALPN. `None` if it has no files to compare.
+    settings: Option<(Like, Checked, &'static str)>,
 }
 
 impl ClientTls {
@@ -252,8 +254,11 @@ impl ClientTls {
                 Some(alpn),
             )
         })?;
-        let (name, held) = (Some(name), Arc::new(held));
-        Ok(ClientTls { name, held })
+        Ok(ClientTls {
+            name: Some(name),
+            held: Arc::new(held),
+            settings: Some((like, checked, alpn)),
+        })
     }
 
     /// From contents that never change, under the keys `ca_file`, `cert_file` and `key_file`. Without a `name`, it is
@@ -268,20 +273,36 @@ impl ClientTls {
         let held = Arc::new(FromFiles::new([], move |_| {
             client_config(&contents, check.clone(), alpn)
         })?);
-        Ok(ClientTls { name, held })
+        Ok(ClientTls {
+            name,
+            held,
+            settings: None,
+        })
     }
 
     /// The same files for several servers, each with a certificate for its own host.
     pub(crate) fn for_any_host(&self) -> ClientTls {
-        let (name, held) = (None, Arc::clone(&self.held));
-        ClientTls { name, held }
+        self.named(None)
     }
 
     /// For the server at this host. It keeps its name if it has one.
     pub(crate) fn for_host(&self, host: &str) -> ClientTls {
-        let name = self.name.clone().or_else(|| server_name(host).ok());
-        let held = Arc::clone(&self.held);
-        ClientTls { name, held }
+        self.named(self.name.clone().or_else(|| server_name(host).ok()))
+    }
+
+    fn named(&self, name: Option<ServerName<'static>>) -> ClientTls {
+        ClientTls {
+            name,
+            held: Arc::clone(&self.held),
+            settings: self.settings,
+        }
+    }
+
+    /// Whether both show the same certificate, and accept the same servers.
+    pub(crate) fn is_like(&self, other: &ClientTls) -> bool {
+        let has_same_source =
+            self.settings.is_some() && self.settings == other.settings && self.held.has_files_of(&other.held);
+        self.name == other.name && (has_same_source || Arc::ptr_eq(&self.held, &other.held))
     }
 
     /// As [`ClientTls::connect`], on a connection that has begun without TLS.

@@ -1,8 +1,8 @@
 //! The control connection: the gate's own connection to the server. The gate uses it to read the server's
 //! command table, to ask for the keys of a command if the table can't tell them, and to unblock clients.
 //!
-//! Each core has one for each address (`controls.rs`). The command table is discarded with the connection, because a server that was
-//! restarted may have other commands.
+//! Each core has one for each address and login (`controls.rs`). The command table is discarded with the connection, because a
+//! server that was restarted may have other commands.
 //!
 //! Behind one address, a load balancer can lead two connections to two servers. So a question for a session only
 //! goes to the session's run of the server, if the runs of both connections are known.
@@ -157,7 +157,11 @@ impl Control {
         settings: &Settings,
         patience: Duration,
     ) -> Control {
-        Control::over(Control::pool(listener).along(route), settings, patience)
+        Control::over(
+            Control::pool(listener).along(route),
+            OwnUser::of(settings),
+            patience,
+        )
     }
 
     /// It doesn't share the slots of the clients, because it must not wait until a client's connection ends.
@@ -166,10 +170,10 @@ impl Control {
     }
 
     /// Like [`Control::new`], with a pool from [`Control::pool`].
-    pub(super) fn over(pool: Pool, settings: &Settings, patience: Duration) -> Control {
+    pub(super) fn over(pool: Pool, user: OwnUser, patience: Duration) -> Control {
         let line = Arc::new(Line {
             pool,
-            user: OwnUser::of(settings),
+            user,
             patience,
             connection: Mutex::new(None),
         });

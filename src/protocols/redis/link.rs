@@ -48,6 +48,11 @@ impl OwnUser {
         )
     }
 
+    /// The present login, also after its file has changed.
+    pub(super) fn fixed(&self) -> OwnUser {
+        OwnUser(self.current(), None)
+    }
+
     pub(super) fn current(&self) -> Option<Arc<User>> {
         self.0
             .clone()

@@ -182,6 +182,13 @@ impl Protocol for Redis {
         proof::prove(&gate.listener.upstream, gate.route(), &gate.settings, cases).await
     }
 
+    /// An open session keeps the control connection, because a full server would refuse a new one.
+    fn sweep(core: &Core) {
+        if core.pool.is_unused() {
+            core.controls.sweep();
+        }
+    }
+
     fn end(core: &Core) {
         core.controls.close();
     }

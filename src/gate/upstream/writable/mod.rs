@@ -4,9 +4,10 @@
 mod choice;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use self::choice::{Host, Memory};
@@ -17,31 +18,39 @@ use super::guide::{Finding, Guide, Search};
 use crate::config::{Upstream, Url};
 use crate::observe::UpstreamState;
 
-/// The search for a listener's URL. `member` makes the login at one server.
+/// The search for a listener's URL. `member` makes the present login at one server.
 pub(crate) fn search_writable<M: Member<Answer = Role>>(
     guide: Guide,
-    member: impl Fn(Upstream) -> M,
+    member: impl Fn(Upstream) -> M + Clone + Send + Sync + 'static,
 ) -> Search {
-    let upstream = &guide.listener.upstream;
-    let Some(several) = upstream.url.several() else {
-        let (member, url) = (member(upstream.clone()), upstream.url.clone());
-        return Box::pin(watch_one(guide, ByName { member, url }));
-    };
-    let members = several
-        .hosts
-        .iter()
-        .map(|host| member(upstream.at(host)))
-        .collect();
-    Box::pin(follow(guide, several.hosts, members))
+    let upstream = guide.listener.upstream.clone();
+    match upstream.url.several() {
+        Some(several) => Box::pin(follow(guide, several.hosts, member)),
+        None => Box::pin(watch_one(guide, move || ByName {
+            member: member(upstream.clone()),
+            url: upstream.url.clone(),
+        })),
+    }
 }
 
-async fn follow<M: Member<Answer = Role>>(guide: Guide, urls: Vec<Url>, members: Vec<M>) {
-    let times = PollTimes::of_search(guide.listener.upstream.connect_timeout);
-    let (sender, mut answers) = mpsc::channel(members.len());
+async fn follow<M: Member<Answer = Role>>(
+    guide: Guide,
+    urls: Vec<Url>,
+    member: impl Fn(Upstream) -> M + Clone + Send + Sync + 'static,
+) {
+    let listener = &guide.listener;
+    let times = PollTimes::of_search(listener.upstream.connect_timeout);
+    let (sender, mut answers) = mpsc::channel(urls.len());
     let mut tasks = JoinSet::new();
-    for (at, member) in members.into_iter().enumerate() {
-        let sender = sender.clone();
-        tasks.spawn(async move { keep_asking(&member, times, &Notify::new(), (at, sender)).await });
+    for (at, url) in urls.iter().enumerate() {
+        let (member, server) = (member.clone(), listener.upstream.at(url));
+        let (common, answers) = (Arc::clone(&listener.common), (at, sender.clone()));
+        tasks.spawn(keep_asking(
+            common,
+            move || member(server.clone()),
+            times,
+            answers,
+        ));
     }
     let mut hosts: Vec<Host> = urls.into_iter().map(Host::new).collect();
     while let Some((at, polled)) = answers.recv().await {
@@ -57,7 +66,7 @@ async fn follow<M: Member<Answer = Role>>(guide: Guide, urls: Vec<Url>, members:
 }
 
 /// Only reports. The clients of a single server keep it, whatever it is.
-async fn watch_one<M: Member<Answer = Role>>(guide: Guide, member: M) {
+async fn watch_one<M: Member<Answer = Role>>(guide: Guide, member: impl Fn() -> M + Send + Sync + 'static) {
     let upstream = &guide.listener.upstream;
     let times = PollTimes {
         pause: SINGLE_PAUSE,
@@ -65,10 +74,9 @@ async fn watch_one<M: Member<Answer = Role>>(guide: Guide, member: M) {
     };
     let (sender, mut answers) = mpsc::channel(1);
     let mut task = JoinSet::new();
-    task.spawn(async move {
-        tokio::time::sleep(SINGLE_PAUSE).await;
-        keep_asking(&member, times, &Notify::new(), ((), sender)).await;
-    });
+    tokio::time::sleep(SINGLE_PAUSE).await;
+    let common = Arc::clone(&guide.listener.common);
+    task.spawn(keep_asking(common, member, times, ((), sender)));
     while let Some(((), polled)) = answers.recv().await {
         let (state, trouble) = match polled.answer.map(|role| (role.replica, role.is_cluster_up)) {
             Ok((_, Some(false))) => (UpstreamState::NoPrimary, Some(CLUSTER_DOWN.into())),
@@ -106,6 +114,10 @@ struct NamedLink<L> {
 impl<M: Member> Member for ByName<M> {
     type Link = NamedLink<M::Link>;
     type Answer = M::Answer;
+
+    fn is_like(&self, other: &Self) -> bool {
+        self.url == other.url && self.member.is_like(&other.member)
+    }
 
     async fn open(&self) -> Result<Self::Link, PollError> {
         Ok(NamedLink {

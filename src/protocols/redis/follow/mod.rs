@@ -5,9 +5,10 @@ mod choice;
 mod sentinel;
 mod server;
 
+use std::sync::Arc;
 use std::time::Instant;
 
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use self::choice::{Choice, Memory, Unconfirmed, View};
@@ -33,9 +34,9 @@ pub(super) fn search(guide: Guide, settings: &Settings) -> Search {
         .zip(guide.listener.sentinels.clone())
     {
         Some((service, access)) => Box::pin(follow(guide, service, access, user)),
-        None => search_writable(guide, |upstream| Server {
+        None => search_writable(guide, move |upstream| Server {
             upstream,
-            user: user.clone(),
+            user: user.current(),
         }),
     }
 }
@@ -48,7 +49,7 @@ struct Candidate {
 }
 
 async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: OwnUser) {
-    let upstream = &guide.listener.upstream;
+    let (upstream, common) = (&guide.listener.upstream, &guide.listener.common);
     let rhythm = PollTimes::of_search(upstream.connect_timeout);
     let (tell_view, mut new_views) = mpsc::channel(service.hosts.len());
     let (tell_role, mut new_roles) = mpsc::channel(1);
@@ -65,9 +66,15 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
                 .login
                 .clone()
                 .map(|(username, password)| User { username, password }),
-            fallback: user.clone(),
+            fallback: None,
         };
-        tasks.spawn(watch(sentinel, rhythm, (at, tell_view.clone())));
+        let user = user.clone();
+        let member = move || Sentinel {
+            fallback: user.current(),
+            ..sentinel.clone()
+        };
+        let answers = (at, tell_view.clone());
+        tasks.spawn(keep_asking(Arc::clone(common), member, rhythm, answers));
     }
     let mut views: Vec<Option<Result<View, PollError>>> = vec![None; service.hosts.len()];
     let mut candidate: Option<Candidate> = None;
@@ -90,12 +97,13 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
         if let Choice::Named(url) | Choice::Kept(url, _) = &choice
             && candidate.as_ref().is_none_or(|candidate| candidate.url != *url)
         {
-            let server = Server {
-                upstream: upstream.at(url),
-                user: user.clone(),
+            let (upstream, user) = (upstream.at(url), user.clone());
+            let member = move || Server {
+                upstream: upstream.clone(),
+                user: user.current(),
             };
             let (mut task, answers) = (JoinSet::new(), (url.clone(), tell_role.clone()));
-            task.spawn(async move { keep_asking(&server, rhythm, &Notify::new(), answers).await });
+            task.spawn(keep_asking(Arc::clone(common), member, rhythm, answers));
             candidate = Some(Candidate {
                 url: url.clone(),
                 role: None,
@@ -112,14 +120,6 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
             guide.tell(finding);
         }
     }
-}
-
-async fn watch(sentinel: Sentinel, rhythm: PollTimes, answers: (usize, mpsc::Sender<(usize, Polled<View>)>)) {
-    let wake = Notify::new();
-    tokio::join!(
-        keep_asking(&sentinel, rhythm, &wake, answers),
-        sentinel.listen(&wake)
-    );
 }
 
 /// `None` means that answers are still missing, and nothing changes.

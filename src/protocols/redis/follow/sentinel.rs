@@ -1,6 +1,7 @@
 //! Asks one Sentinel for its view of the primary, and listens to its announcements. An announcement only makes
 //! the gate ask at once, because it has no epoch.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Notify;
@@ -14,30 +15,37 @@ use crate::clients::redis::replies::{Instance, primary_address};
 use crate::config::{Upstream, Url};
 use crate::gate::upstream::{Member, PollError};
 use crate::protocols::redis::credentials::User;
-use crate::protocols::redis::link::{OwnUser, connect, log_in};
+use crate::protocols::redis::link::{connect, log_in};
 use crate::wire::resp::Value;
 
+#[derive(Clone)]
 pub(super) struct Sentinel {
     pub(super) upstream: Upstream,
     /// The name by which it knows the primary.
     pub(super) name: String,
     pub(super) user: Option<User>,
     /// For a Sentinel that asks for a login although `user` is `None`.
-    pub(super) fallback: OwnUser,
+    pub(super) fallback: Option<Arc<User>>,
 }
 
 impl Member for Sentinel {
     type Link = Connection;
     type Answer = View;
 
+    fn is_like(&self, other: &Sentinel) -> bool {
+        self.upstream.connects_like(&other.upstream)
+            && (&self.name, &self.user) == (&other.name, &other.user)
+            && (self.user.is_some() || self.fallback == other.fallback)
+    }
+
     async fn open(&self) -> Result<Connection, PollError> {
         let mut link = connect(&self.upstream).await?;
         if let Some(user) = &self.user {
             log_in(&mut link, user, KEYS).await?;
-        } else if let Some(user) = self.fallback.current()
+        } else if let Some(user) = &self.fallback
             && matches!(link.ask(&[b"PING"]).await?, Value::Error(text) if text.starts_with(b"NOAUTH"))
         {
-            log_in(&mut link, &user, KEYS).await?;
+            log_in(&mut link, user, KEYS).await?;
         }
         Ok(link)
     }
@@ -69,11 +77,9 @@ impl Member for Sentinel {
             refusal("SENTINEL GET-MASTER-ADDR-BY-NAME", &address, &cure)
         })
     }
-}
 
-impl Sentinel {
-    /// Notifies `wake` of each step of a failover, for ever.
-    pub(super) async fn listen(&self, wake: &Notify) {
+    /// Each step of a failover is news.
+    async fn listen(&self, wake: &Notify) {
         loop {
             // A subscription is silent, so the gate would not notice that its connection is dead.
             if timeout(SUBSCRIPTION_MAX, self.subscribe(wake)).await.is_ok() {
@@ -81,7 +87,9 @@ impl Sentinel {
             }
         }
     }
+}
 
+impl Sentinel {
     async fn subscribe(&self, wake: &Notify) -> Result<(), PollError> {
         let mut link = self.open().await?;
         let words = SUBSCRIBE.split(' ').map(str::as_bytes).collect::<Vec<_>>();

@@ -1,25 +1,32 @@
 //! The question for a server's role.
 
+use std::sync::Arc;
+
 use crate::clients::redis::Connection;
 use crate::config::Upstream;
 use crate::gate::upstream::{Member, PollError, Role};
-use crate::protocols::redis::link::{OwnUser, connect, log_in};
+use crate::protocols::redis::credentials::User;
+use crate::protocols::redis::link::{connect, log_in};
 use crate::wire::resp::Value;
 
 /// A server that has data.
 pub(super) struct Server {
     pub(super) upstream: Upstream,
-    pub(super) user: OwnUser,
+    pub(super) user: Option<Arc<User>>,
 }
 
 impl Member for Server {
     type Link = Connection;
     type Answer = Role;
 
+    fn is_like(&self, other: &Server) -> bool {
+        self.upstream.connects_like(&other.upstream) && self.user == other.user
+    }
+
     async fn open(&self) -> Result<Connection, PollError> {
         let mut link = connect(&self.upstream).await?;
-        if let Some(user) = self.user.current() {
-            log_in(&mut link, &user, "upstream.username and upstream.password_file").await?;
+        if let Some(user) = &self.user {
+            log_in(&mut link, user, "upstream.username and upstream.password_file").await?;
         }
         Ok(link)
     }

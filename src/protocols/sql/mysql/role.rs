@@ -12,7 +12,8 @@ use crate::locks::MysqlFacts;
 
 /// The search for a listener's primary.
 pub(super) fn search(guide: Guide, user: &Killer) -> Search {
-    search_writable(guide, |upstream| {
+    let user = user.clone();
+    search_writable(guide, move |upstream| {
         Server(user.for_host(&upstream.url).options(&upstream.url).into())
     })
 }
@@ -32,6 +33,10 @@ struct Server(Opts);
 impl Member for Server {
     type Link = Conn;
     type Answer = Role;
+
+    fn is_like(&self, other: &Server) -> bool {
+        self.0 == other.0
+    }
 
     async fn open(&self) -> Result<Conn, PollError> {
         Ok(log_in(self.0.clone(), None).await?)

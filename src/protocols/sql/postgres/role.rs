@@ -13,7 +13,7 @@ use crate::protocols::sql::proof::{SqlConnection, Unanswered};
 /// The search for a listener's primary.
 pub(super) fn search(guide: Guide, user: &str, password: Option<&Secret>) -> Search {
     let login = login(&guide.listener.upstream, user, password);
-    search_writable(guide, |upstream| Server {
+    search_writable(guide, move |upstream| Server {
         upstream,
         login: login.clone(),
     })
@@ -58,6 +58,10 @@ struct Link {
 impl Member for Server {
     type Link = Link;
     type Answer = Role;
+
+    fn is_like(&self, other: &Server) -> bool {
+        self.upstream.connects_like(&other.upstream) && self.login == other.login
+    }
 
     async fn open(&self) -> Result<Link, PollError> {
         let mut stream = upstream::connect(&self.upstream.without_tls()).await?;

@@ -1,0 +1,34 @@
+//! PostgreSQL and MySQL share their sections, but some keys in them are only for one of the two.
+
+use super::reader::{Places, Reader};
+
+/// Each such key, with the protocol that has it, and the one that lacks it.
+const KEYS: [(&str, &str, &str); 5] = [
+    ("startup_option", "postgres", "mysql"),
+    ("application_name", "postgres", "mysql"),
+    ("read_only_without_token", "postgres", "mysql"),
+    ("connection_attribute", "mysql", "postgres"),
+    ("strip", "mysql", "postgres"),
+];
+
+/// Whether only the other database has this key.
+pub(super) fn lacks(protocol: &str, key: &str) -> bool {
+    owner_of(protocol, key).is_some()
+}
+
+fn owner_of(protocol: &str, key: &str) -> Option<&'static str> {
+    let found = KEYS
+        .into_iter()
+        .find(|(name, _, other)| (*name, *other) == (key, protocol));
+    found.map(|(_, owner, _)| owner)
+}
+
+impl Reader {
+    /// Reports the first of these keys that only the other database has.
+    pub(crate) fn check_dialect(&mut self, places: &Places, keys: &[&str]) {
+        let mut written = keys.iter().filter(|key| places.has(key));
+        if let Some((key, owner)) = written.find_map(|key| Some((key, owner_of(self.protocol(), key)?))) {
+            self.problem_at_key(places, key, &format!("is only for protocol: {owner}"));
+        }
+    }
+}
