@@ -266,6 +266,11 @@ fn rule_for_transactions_is_checked_and_explained() {
         ),
         (scope, "scope: statement".into(), "transaction"),
         (
+            "match: { user: app }",
+            "match: { database: [a, b] }".into(),
+            "a list only with action: deny",
+        ),
+        (
             scope,
             "harmless_statements: [SELECT 2]".into(),
             "needs scope: transaction",

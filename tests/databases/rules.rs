@@ -9,6 +9,7 @@ use crate::harness::gate::{fences, sessions};
 
 for_both!(
     first_matching_rule_names_the_resource,
+    one_rule_can_deny_a_list_of_databases,
     unmatched_session_passes_only_if_the_listener_allows_it,
     unreadable_or_repeated_token_is_malformed,
     token_can_be_part_of_the_name_of_the_program,
@@ -35,6 +36,24 @@ fn first_matching_rule_names_the_resource(db: &Database) {
         .map(|fence| fence["resource"].clone())
         .collect();
     assert_eq!(names, [&format!("job/{}", db.name), "mine"]);
+}
+
+fn one_rule_can_deny_a_list_of_databases(db: &Database) {
+    // So many rules get an index.
+    let others = (0..40).map(|n| format!("name: other-{n}, match: {{ database: other-{n} }}, action: deny"));
+    let others: Vec<_> = others.collect();
+    for others in [&[], &others[..]] {
+        let mut rules: Vec<_> = others.iter().map(String::as_str).collect();
+        rules.extend([
+            "name: near, match: { database: [tes, 'x*', est] }, action: deny",
+            "name: closed, match: { user: other, database: [a, 'test*', z] }, action: deny",
+            "name: rest, resource: db, token: { SOURCE: fencegate.token }",
+        ]);
+        let gate = db.setup_with(&rules).start(db.port);
+        db.holder(&gate, 1).run(&insert(1));
+        let other = db.login(gate.port).user("other").token(1);
+        fails(other.ask(&insert(2)), "the rule denies this session");
+    }
 }
 
 fn unmatched_session_passes_only_if_the_listener_allows_it(db: &Database) {

@@ -116,3 +116,13 @@ fn add(job: &Job, before: &str, store: u16) -> (ProgramOutput, String) {
     )));
     (output, fs::read_to_string(file).unwrap())
 }
+
+#[test]
+fn many_jobs_need_few_rules_and_few_connections() {
+    on_several_hosts("many_jobs.py", "postgres");
+}
+
+#[test]
+fn many_listeners_share_their_connections_to_mariadb_and_redis() {
+    on_several_hosts("many_jobs.py", "mariadb_and_redis");
+}

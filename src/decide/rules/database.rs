@@ -37,7 +37,8 @@ pub struct DatabaseRules {
 pub struct DatabaseRule {
     /// What the rules of all protocols have.
     pub terms: RuleTerms,
-    /// The databases that the rule takes. A `*` stands for any characters.
+    /// The databases that the rule takes. A `*` stands for any characters. A rule that denies can have several
+    /// patterns, with a NUL between them, which no name has.
     pub database: String,
     /// The users that the rule takes, in the same form.
     pub user: String,
@@ -280,8 +281,19 @@ impl DatabaseRule {
                 name.to_owned()
             }
         };
-        fits(&plain(&self.database), &plain(&login.database))
+        let database = plain(&login.database);
+        patterns_in(&plain(&self.database)).any(|pattern| fits(pattern, &database))
             && fits(&self.user, &self.user_for_server(login))
+    }
+
+    /// The value of [`DatabaseRule::database`] for these patterns.
+    pub(crate) fn any_of(patterns: &[String]) -> String {
+        patterns.join("\0")
+    }
+
+    /// Whether that value has more than one pattern.
+    pub(crate) fn has_several(database: &str) -> bool {
+        patterns_in(database).nth(1).is_some()
     }
 
     fn takes_all(&self) -> bool {
@@ -455,6 +467,10 @@ impl LoginSource {
     fn is_tlv(&self) -> bool {
         matches!(self.field, LoginField::Tlv(_))
     }
+}
+
+fn patterns_in(database: &str) -> impl Iterator<Item = &str> {
+    database.split('\0')
 }
 
 fn pieces(template: &str) -> impl Iterator<Item = Piece<'_>> {

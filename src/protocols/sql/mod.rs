@@ -16,6 +16,7 @@ mod last_answers;
 mod link;
 pub mod mysql;
 mod names;
+mod patterns;
 pub mod postgres;
 pub(crate) mod proof;
 pub(crate) mod room;

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::harmless::listed;
+use super::patterns::{Databases, NamePattern};
 use crate::base::Secret;
 use crate::config::{
-    Alpn, Choice, Configured, Count, DatabaseUrl, Either, Flag, Form, FormatKeys, Lint, Linted, List,
-    ListenerKeys, Optional, Placed, Places, Positive, ReadRule, Reader, Scalar, TermKeys, Text, Tlv,
-    TokenExpression, True, UpstreamKeys, accept_proxy, build_rules, fences_of, in_file,
-    warning_about_resource,
+    Alpn, Choice, Configured, Count, DatabaseUrl, Either, Flag, Form, FormatKeys, Linted, List, ListenerKeys,
+    Optional, Placed, Positive, ReadRule, Reader, TermKeys, Text, Tlv, TokenExpression, True, UpstreamKeys,
+    accept_proxy, build_rules, fences_of, in_file, warning_about_resource,
 };
 use crate::decide::rules::database::{
     DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming,
 };
-use crate::decide::rules::{Action, Former, Policy, RuleTerms, Scope, Syntax, warning_about_glob};
+use crate::decide::rules::{Action, Former, Policy, RuleTerms, Scope};
 use crate::{scalars, section};
 
 /// The checked keys of a listener for a database.
@@ -117,8 +117,9 @@ section! {
 section! {
     /// The logins that a rule matches.
     pub struct MatchKeys = "match" {
-        /// The name of the database. A * stands for any characters. If left out, all databases.
-        database: Optional<Linted<NamePattern>> => "ledger",
+        /// The name of the database. A * stands for any characters. If left out, all databases. A rule with
+        /// action: deny can have a list.
+        database: Optional<Databases> => "ledger",
         /// The name of the user. A * stands for any characters. If left out, all users.
         user: Optional<Linted<NamePattern>> => "app",
     }
@@ -168,41 +169,6 @@ scalars! {
     ResourceName(Naming): "a name such as \"db/{database}\"", "names", Form::Text, Naming::template;
 }
 
-/// The names of databases or users that a rule takes.
-#[derive(Clone, Copy, Debug)]
-pub struct NamePattern;
-
-impl Scalar for NamePattern {
-    type Value = String;
-    const WHAT: &'static str = Text::WHAT;
-    const SEVERAL: &'static str = Text::SEVERAL;
-
-    fn parse(text: &str) -> Result<String, String> {
-        Text::parse(text)
-    }
-}
-
-impl Lint for NamePattern {
-    /// Knows how `pg_hba.conf` and `GRANT` name databases and users.
-    fn warning(text: &str) -> Option<String> {
-        let quotes = ['\'', '"', '`'];
-        let is_host = |host: &str| {
-            host == "localhost" || host.starts_with(|c: char| "%*'\"`".contains(c) || c.is_ascii_digit())
-        };
-        let account = text
-            .rsplit_once('@')
-            .filter(|(_, host)| is_host(host) && *host != "*");
-        let bare = account.map_or(text, |(user, _)| user).trim_matches(quotes);
-        match text {
-            "all" => Some("\"all\" is one name here; for all names, write \"*\"".into()),
-            _ if bare != text => Some(format!(
-                "{text:?} is one name here, with all its characters; write {bare:?}, without quotes or a host"
-            )),
-            _ => warning_about_glob(text, Syntax::Name),
-        }
-    }
-}
-
 impl ServerKeys {
     /// Checks the keys `username` and `password_file` beside these, and reads the password.
     pub(crate) fn own_password(&self, reader: &mut Reader, file: Option<&Path>) -> Option<Secret> {
@@ -224,13 +190,10 @@ impl ServerKeys {
 impl SourceKeys {
     fn check(self, reader: &mut Reader) -> Option<LoginSource> {
         let places = &self.places;
-        only_for(
-            "postgres",
-            reader,
+        reader.check_dialect(
             places,
-            &["startup_option", "application_name"],
+            &["startup_option", "application_name", "connection_attribute"],
         );
-        only_for("mysql", reader, places, &["connection_attribute"]);
         let name = self.application_name.map(|True| "application_name".to_owned());
         let settings =
             [self.startup_option, name, self.connection_attribute].map(|name| name.map(LoginField::Setting));
@@ -301,7 +264,17 @@ impl FenceKeys {
 impl RuleKeys {
     fn check(mut self, reader: &mut Reader) -> Option<ReadRule<RuleKeys, DatabaseFence>> {
         if self.read_only_without_token {
-            only_for("postgres", reader, &self.places, &["read_only_without_token"]);
+            reader.check_dialect(&self.places, &["read_only_without_token"]);
+        }
+        let has_list = self
+            .r#match
+            .database
+            .as_deref()
+            .is_some_and(DatabaseRule::has_several);
+        if has_list && self.action != Action::Deny {
+            let message =
+                "can be a list only with action: deny; write one rule for each database, or a name with *";
+            reader.problem_at_key(&self.r#match.places, "database", message);
         }
         let single = (self.resource.take(), self.token.take());
         let one = |places, resource, token| FenceKeys {
@@ -408,11 +381,4 @@ pub fn check<O>(
             options,
         },
     })
-}
-
-/// Reports keys that the listener's protocol doesn't have.
-fn only_for(protocol: &str, reader: &mut Reader, places: &Places, keys: &[&str]) {
-    if let Some(key) = places.first_of(keys).filter(|_| reader.protocol() != protocol) {
-        reader.problem_at_key(places, key, &format!("is only for protocol: {protocol}"));
-    }
 }

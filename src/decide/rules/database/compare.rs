@@ -1,6 +1,6 @@
 //! Compares the rules of a database with each other, for the warnings of `check` and for reloads.
 
-use super::{DatabaseRule, DatabaseRules, LoginSource};
+use super::{DatabaseRule, DatabaseRules, LoginSource, patterns_in};
 use crate::decide::rules::fold::folded;
 use crate::decide::rules::glob::fits;
 use crate::decide::rules::index::{Field, Sketch};
@@ -40,12 +40,15 @@ impl AnyRule for DatabaseRule {
     }
 
     fn covers(&self, later: &Self) -> bool {
+        let has_all = |mine: &str, theirs: &str| {
+            patterns_in(theirs).all(|theirs| patterns_in(mine).any(|mine| fits(mine, theirs)))
+        };
         let database = match self.fold_case {
             true => {
                 let [mine, theirs] = [self, later].map(|rule| folded(&rule.database).collect::<String>());
-                fits(&mine, &theirs)
+                has_all(&mine, &theirs)
             }
-            false => (!later.fold_case || self.database == "*") && fits(&self.database, &later.database),
+            false => (!later.fold_case || self.database == "*") && has_all(&self.database, &later.database),
         };
         // A rule compares the user's name without what it strips.
         let same_user = || self.user == "*" || self.stripped().eq(later.stripped());
@@ -54,13 +57,15 @@ impl AnyRule for DatabaseRule {
 
     fn may_meet(&self, other: &Self) -> bool {
         let meet = |a: &str, b: &str| fits(a, b) || fits(b, a) || a.contains('*') && b.contains('*');
-        (self.fold_case || other.fold_case || meet(&self.database, &other.database))
+        let meets_theirs = |mine| patterns_in(&other.database).any(|theirs| meet(mine, theirs));
+        (self.fold_case || other.fold_case || patterns_in(&self.database).any(meets_theirs))
             && (meet(&self.user, &other.user) || self.stripped().ne(other.stripped()))
     }
 
     fn demands(&self) -> Demands {
         let mut demands = Demands::default();
-        demands.one_of(&Field::Whole, &[Sketch::glob(&self.database)]);
+        let databases: Vec<_> = patterns_in(&self.database).map(Sketch::glob).collect();
+        demands.one_of(&Field::Whole, &databases);
         // Otherwise the pattern is for what is left of the user's name without the token.
         if !self.fences.iter().any(|fence| fence.strip) {
             demands.one_of(&Field::User, &[Sketch::glob(&self.user)]);

@@ -85,7 +85,8 @@ async fn add_listener(
     Ok((name, address))
 }
 
-/// Opens more databases in the job's listener. The rules that have closed them go.
+/// Opens more databases in the job's listener. A rule that has closed just such a database goes. One with a list stays,
+/// behind the new rules.
 fn extend(draft: &mut Draft, listener: &Listener, accounts: &[Account<'_>], resource: &str) -> String {
     let closes = |rule: &Rule, account: &Account<'_>| {
         let has_database = account
@@ -172,21 +173,31 @@ impl Reach {
             draft.steps.note(format!(
                 "{}: the gate {verb} these databases: {}.",
                 account.server.address(),
-                databases.join(", ")
+                first_of(databases)
             ));
         }
         let fence = fence(draft, resource);
-        let each = databases.iter().map(|database| Some(&**database));
         match self {
-            Reach::Only(_) => each
-                .map(|one| account.rule(draft, "job", one).and(fence.clone()))
+            Reach::Only(_) => databases
+                .iter()
+                .map(|one| account.rule(draft, "job", Some(one)).and(fence.clone()))
                 .collect::<Vec<_>>(),
             Reach::AllBut(_) => {
                 let mut rules = account.named_rules(draft, &fence, Some(resource));
-                rules.extend(each.map(|one| account.rule(draft, "closed", one).with("action", "deny")));
+                rules.extend(account.denying_rule(draft, databases));
                 rules.push(account.rule(draft, "job", None).and(fence));
                 rules
             }
         }
     }
 }
+
+/// The file has all the names.
+fn first_of(databases: &[String]) -> String {
+    match databases.split_at_checked(NAMED_MAX) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => databases.join(", "),
+    }
+}
+
+const NAMED_MAX: usize = 8;

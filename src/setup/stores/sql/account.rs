@@ -196,6 +196,17 @@ impl<'u> Account<'u> {
         yaml! { name: draft.unique(name), match: yaml! { user: &*self.user, database: database } }
     }
 
+    /// The rule that keeps this account out of these databases, if there are any.
+    pub fn denying_rule(&self, draft: &mut Draft, databases: &[String]) -> Option<Yaml> {
+        let database = match databases {
+            [] => return None,
+            [one] => Yaml::from(&**one),
+            several => several.to_vec().into(),
+        };
+        let logins = yaml! { user: &*self.user, database: database };
+        Some(yaml! { name: draft.unique("closed"), match: logins, action: "deny" })
+    }
+
     /// `listener` is its name and its address. `product` is `None` if `init` can't log in.
     pub fn add_steps(&self, draft: &mut Draft, (name, listener): (&str, &str), product: Option<&str>) {
         let Account { user, server, .. } = self;

@@ -1,0 +1,56 @@
+//! How a rule's `match` names databases and users.
+
+use crate::config::{Item, Kind, Lint, Linted, OneOrMore, Reader, Scalar, Shape, Text};
+use crate::decide::rules::database::DatabaseRule;
+use crate::decide::rules::{Syntax, warning_about_glob};
+
+/// One pattern or a list, in the form of [`DatabaseRule::database`].
+#[derive(Clone, Copy, Debug)]
+pub struct Databases;
+
+impl Kind for Databases {
+    type Value = String;
+
+    fn shape() -> Shape {
+        OneOrMore::<Linted<NamePattern>>::shape()
+    }
+
+    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<String> {
+        OneOrMore::<Linted<NamePattern>>::read(reader, item).map(|patterns| DatabaseRule::any_of(&patterns))
+    }
+}
+
+/// The names of databases or users that a rule takes.
+#[derive(Clone, Copy, Debug)]
+pub struct NamePattern;
+
+impl Scalar for NamePattern {
+    type Value = String;
+    const WHAT: &'static str = Text::WHAT;
+    const SEVERAL: &'static str = Text::SEVERAL;
+
+    fn parse(text: &str) -> Result<String, String> {
+        Text::parse(text)
+    }
+}
+
+impl Lint for NamePattern {
+    /// Knows how `pg_hba.conf` and `GRANT` name databases and users.
+    fn warning(text: &str) -> Option<String> {
+        let quotes = ['\'', '"', '`'];
+        let is_host = |host: &str| {
+            host == "localhost" || host.starts_with(|c: char| "%*'\"`".contains(c) || c.is_ascii_digit())
+        };
+        let account = text
+            .rsplit_once('@')
+            .filter(|(_, host)| is_host(host) && *host != "*");
+        let bare = account.map_or(text, |(user, _)| user).trim_matches(quotes);
+        match text {
+            "all" => Some("\"all\" is one name here; for all names, write \"*\"".into()),
+            _ if bare != text => Some(format!(
+                "{text:?} is one name here, with all its characters; write {bare:?}, without quotes or a host"
+            )),
+            _ => warning_about_glob(text, Syntax::Name),
+        }
+    }
+}
