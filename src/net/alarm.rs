@@ -10,20 +10,12 @@ use tokio::task::coop::has_budget_remaining;
 use tokio::time::Sleep;
 
 /// A timer that many deadlines share, one after the other.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Alarm {
-    sleep: Pin<Box<Sleep>>,
+    /// Many connections never need it.
+    sleep: Option<Pin<Box<Sleep>>>,
     /// The addresses of the waker that `sleep` holds until it ends. No other waker can have them meanwhile.
     wakes: Option<(usize, usize)>,
-}
-
-impl Default for Alarm {
-    fn default() -> Self {
-        Alarm {
-            sleep: Box::pin(tokio::time::sleep(FAR)),
-            wakes: None,
-        }
-    }
 }
 
 const FAR: Duration = Duration::from_secs(24 * 3600);
@@ -35,25 +27,31 @@ impl Alarm {
             cx.waker().data().addr(),
             std::ptr::from_ref(cx.waker().vtable()).addr(),
         );
-        if self.sleep.deadline() > deadline.into() {
-            self.sleep.as_mut().reset(deadline.into());
-        } else if self.wakes == Some(waker) && !self.sleep.is_elapsed() {
+        let sleep = self.sleep.get_or_insert_with(far_sleep);
+        if sleep.deadline() > deadline.into() {
+            sleep.as_mut().reset(deadline.into());
+        } else if self.wakes == Some(waker) && !sleep.is_elapsed() {
             // A poll would only replace the waker with a copy.
             return Poll::Pending;
         }
         self.wakes = None;
-        while self.sleep.as_mut().poll(cx).is_ready() {
+        while sleep.as_mut().poll(cx).is_ready() {
             // It may have been set for an earlier deadline that is of no interest any more.
             if Instant::now() >= deadline {
-                self.sleep.as_mut().reset((Instant::now() + FAR).into());
+                sleep.as_mut().reset((Instant::now() + FAR).into());
                 return Poll::Ready(());
             }
-            self.sleep.as_mut().reset(deadline.into());
+            sleep.as_mut().reset(deadline.into());
         }
         // Without a budget, `sleep` has not taken the waker.
         self.wakes = has_budget_remaining().then_some(waker);
         Poll::Pending
     }
+}
+
+#[cold]
+fn far_sleep() -> Pin<Box<Sleep>> {
+    Box::pin(tokio::time::sleep(FAR))
 }
 
 #[cfg(test)]

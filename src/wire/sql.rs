@@ -1,10 +1,12 @@
 //! What the scanners for PostgreSQL's and MySQL's SQL share. They look for one thing only: statements that set
 //! a name from which the gate reads tokens or resources. They never decide whether a statement writes.
 
+use std::sync::Arc;
+
 /// The names that belong to the gate: all that begin with `fencegate.`, and some others. Letter case doesn't
 /// matter.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Names(Vec<String>);
+pub struct Names(Arc<[String]>);
 
 impl Names {
     /// The names that begin with `fencegate.`, and these.

@@ -31,7 +31,7 @@ use crate::gate::{
     CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, TrackedSession, read_proxy_header,
 };
 use crate::marks::keeper::{Busy, Cut, Flight, Keeper, SessionWatch, Work};
-use crate::net::{Alarm, Stream};
+use crate::net::Stream;
 use crate::observe::Decisions;
 use crate::observe::events;
 use crate::observe::statement::Stated;
@@ -55,7 +55,7 @@ pub struct Holder<'k, D: Dialect> {
     keepers: &'k Keepers,
     pub(super) tracked: TrackedSession,
     pub(super) origin: Origin,
-    cert: Option<ClientCert>,
+    cert: Option<Box<ClientCert>>,
     login: Login,
     /// The scope of the first login's rule.
     scope: Option<Scope>,
@@ -70,7 +70,6 @@ pub struct Holder<'k, D: Dialect> {
     /// There is one during a statement or a transaction, so that a stop waits for its end.
     busy: Option<Busy<'k>>,
     first_record: FirstRecord,
-    alarm: Alarm,
 }
 
 /// A session's entry in the list of an earlier gate. A reload waits until the entry is dropped.
@@ -113,7 +112,6 @@ impl<'k, D: Dialect> Holder<'k, D> {
             watch: None,
             busy: None,
             first_record: FirstRecord::default(),
-            alarm: Alarm::default(),
         }
     }
 
@@ -182,7 +180,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             .gate()
             .handshake(client.stream.into_tcp()?, self.origin, patience)
             .await?;
-        self.cert = stream.peer_names();
+        self.cert = stream.peer_names().map(Box::new);
         Some(ClientLink {
             stream,
             inbox: Buf::default(),
@@ -218,6 +216,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         self.login.user = String::from_utf8_lossy(user).into_owned();
         self.login.database = String::from_utf8_lossy(database).into_owned();
         (self.login.settings, self.has_unread_token) = (settings, false);
+        self.login.settings.shrink_to_fit();
         self.judge();
         self.scope = self.scope.or(Some(self.scope_of_rule()));
     }
@@ -464,7 +463,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     fn sender(&self) -> Sender<'_> {
         Sender {
             ip: self.origin.peer(),
-            cert: self.cert.as_ref(),
+            cert: self.cert.as_deref(),
         }
     }
 }

@@ -77,6 +77,7 @@ impl ClientLink {
     /// # Errors
     /// The client has left.
     pub async fn read(&mut self, len: usize) -> Result<&[u8], End> {
+        self.inbox.take_spare();
         self.stream
             .fill(&mut self.inbox, len)
             .await
@@ -146,6 +147,7 @@ pub async fn read_server(server: &mut Conn, len: usize) -> Result<&[u8], End> {
     if len > MESSAGE_MAX {
         return Err(End::unreachable("it speaks another protocol"));
     }
+    server.inbox.take_spare();
     while server.inbox.len() < len {
         server.read_more().await.map_err(End::unreachable)?;
     }

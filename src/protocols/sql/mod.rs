@@ -30,6 +30,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 pub use self::holder::Holder;
@@ -47,6 +48,7 @@ use crate::gate::upstream::{self, Amiss, Conn, Guide, Pool, Search};
 use crate::gate::{Asked, CurrentGate, Gate, Protocol};
 use crate::marks::keeper::Flight;
 use crate::wire::conversation::Conversation;
+use crate::wire::sql::Names;
 
 /// The protocol of one kind of database. A value is what the dialect remembers of one session.
 pub trait Dialect: Debug + Send + Sync + Sized + 'static {
@@ -183,10 +185,23 @@ pub struct Core {
     pool: Pool,
     /// See `room.rs`.
     spare: Pool,
+    /// The names of the latest session. The sessions of a pool have the same ones, and share them.
+    names: Mutex<Names>,
     /// The log has said why a session has no identity.
     has_told_no_proof: AtomicBool,
     /// The log has said that work can outlive a session.
     has_told_gap: AtomicBool,
+}
+
+impl Core {
+    /// Equal names that take no memory of their own, if the session before had them too.
+    fn share(&self, names: Names) -> Names {
+        let mut latest = self.names.lock();
+        if *latest != names {
+            *latest = names;
+        }
+        latest.clone()
+    }
 }
 
 impl<D: Dialect> Protocol for Database<D> {
@@ -219,6 +234,7 @@ impl<D: Dialect> Protocol for Database<D> {
         Core {
             pool: gate.pool().without_tls(),
             spare: gate.pool().without_tls().into_spare(),
+            names: Mutex::default(),
             has_told_no_proof: AtomicBool::new(false),
             has_told_gap: AtomicBool::new(false),
         }
@@ -253,18 +269,26 @@ impl<D: Dialect> Protocol for Database<D> {
         // Nothing is in flight during the login: a stop may end the connection at any moment.
         idle.rest();
         let keepers = Keepers::new(current_gate.get().gate.current_keeper.get());
-        let mut holder = Holder::new(current_gate, &keepers, peer);
-        let Some(client) = Box::pin(holder.accept(socket)).await else {
-            return;
-        };
-        let Some((dialect, link)) = Box::pin(D::log_in(&mut holder, client)).await else {
+        let Some(mut session) = Box::pin(log_in::<D>(current_gate, &keepers, socket, peer)).await else {
             return;
         };
         if !idle.wake() {
             return;
         }
-        let mut session = Session::new(dialect, holder, link);
         let end = D::relay(&mut session).await;
         Box::pin(ending::finish(session, end, &idle)).await;
     }
+}
+
+/// The caller boxes this, so that an open session keeps no memory of its login. `None` if the connection has ended.
+async fn log_in<D: Dialect>(
+    current_gate: CurrentGate<Database<D>>,
+    keepers: &Keepers,
+    socket: TcpStream,
+    peer: SocketAddr,
+) -> Option<Session<'_, D>> {
+    let mut holder = Holder::new(current_gate, keepers, peer);
+    let client = holder.accept(socket).await?;
+    let (dialect, link) = D::log_in(&mut holder, client).await?;
+    Some(Session::new(dialect, holder, link))
 }

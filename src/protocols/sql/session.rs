@@ -57,6 +57,8 @@ pub struct Session<'k, D: Dialect> {
     reader: SlowReader,
     /// When the session next gives its empty buffers back.
     release_at: Instant,
+    /// So many more times it gives them back as soon as it is at rest.
+    early_releases: u8,
     closing: Closing,
     alarm: Alarm,
 }
@@ -111,6 +113,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             sent_at: None,
             reader: SlowReader::default(),
             release_at: Instant::now() + RELEASE_EVERY,
+            early_releases: EARLY_RELEASES,
             closing: Closing::default(),
             alarm: Alarm::default(),
         }
@@ -271,6 +274,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         if self.holder.remote.detaches(piece) {
             self.link.conversation.set_interrupted(true);
         }
+        self.outbox.take_spare();
         self.outbox.end().extend_from_slice(piece);
         self.link.client.inbox.consume(len);
     }
@@ -451,3 +455,5 @@ fn grow_after(read: usize, buffer: &mut Buf) {
 
 /// A session gives its empty buffers back so often. To know whether it is quiet, each message would need the clock.
 const RELEASE_EVERY: Duration = Duration::from_secs(1);
+/// A session that is mostly idle keeps no buffers at all, so a burst of logins or health checks shares a few.
+const EARLY_RELEASES: u8 = 16;

@@ -15,8 +15,6 @@ mod tests;
 
 use std::time::Duration;
 
-use smallvec::SmallVec;
-
 pub(super) use self::former::FormerClaim;
 pub(crate) use self::merged::Merged;
 pub use self::merged::RESOURCES_MAX;
@@ -72,7 +70,7 @@ pub(crate) struct Claims {
     /// The gravest objection that refuses the request.
     refusal: Option<Objection>,
     /// In the order of their rules.
-    observers: SmallVec<[Observer; 1]>,
+    observers: Vec<Observer>,
     /// The first of the listener's rules that takes a part of the request.
     rule: Option<usize>,
     /// The shortest `drain_timeout` of the rules that enforce and have a claim.
@@ -479,7 +477,7 @@ fn most_severe(resources: &Resources, objections: impl Iterator<Item = Objection
 }
 
 /// The entry of this rule. It is added if there is none.
-fn observer(observers: &mut SmallVec<[Observer; 1]>, rule: usize) -> &mut Observer {
+fn observer(observers: &mut Vec<Observer>, rule: usize) -> &mut Observer {
     let at = observers.partition_point(|observer| observer.rule < rule);
     if observers.get(at).is_none_or(|observer| observer.rule != rule) {
         observers.insert(

@@ -7,7 +7,7 @@ use super::record::FirstRecord;
 use crate::gate::admission::open::enter_open;
 use crate::gate::admission::{self, Entrance};
 use crate::marks::keeper::{Flight, SessionWatch};
-use crate::net::Stream;
+use crate::net::{Alarm, Stream};
 use crate::observe::events::Actor;
 use crate::protocols::sql::Dialect;
 use crate::protocols::sql::link::End;
@@ -56,13 +56,13 @@ impl<'k, D: Dialect> Holder<'k, D> {
             by: Actor::Client(self.origin.client()),
             stated: &self.stated,
         };
-        let silence = self.etcd_silence();
+        let (silence, mut alarm) = (self.etcd_silence(), Alarm::default());
         let entered = {
             let mut entering = pin!(admission::enter(
                 self.keeper,
                 &self.claims,
                 entrance,
-                &mut self.alarm,
+                &mut alarm,
                 client.left()
             ));
             let at_once = session.and_then(|session| {

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::base::Buf;
 use crate::clients::postgres::offers_tls;
-use crate::config::Upstream;
+use crate::config::{Listener, Upstream};
 use crate::gate::upstream::{self, Conn};
 use crate::net::Stream;
 use crate::observe::paced;
@@ -24,33 +24,37 @@ use crate::wire::postgres::FirstPacket;
 
 /// The way to each open session, by the packet that cancels its statement. A name may lead to several servers,
 /// and a reload may change `upstream.url`.
-static ROUTES: LazyLock<Mutex<HashMap<Vec<u8>, Route>>> = LazyLock::new(Mutex::default);
+static ROUTES: LazyLock<Mutex<HashMap<Packet, Route>>> = LazyLock::new(Mutex::default);
 /// Limits the open requests whose keys belong to no session of this instance.
 static OF_STRANGERS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| Arc::new(Semaphore::new(STRANGERS_MAX)));
 
 /// The key of one session. While it lives, the session's client can use it too.
 pub struct CancelKey {
-    packet: Vec<u8>,
+    packet: Packet,
     route: Route,
 }
+
+type Packet = Arc<[u8]>;
 
 /// Where requests go.
 #[derive(Clone)]
 struct Route {
-    server: Upstream,
+    server: Arc<Upstream>,
     /// Each open request has a permit. A session has only one, so its requests never overlap.
     open: Arc<Semaphore>,
 }
 
 impl CancelKey {
     /// `key` is the body of the BackendKeyData that came on `conn`.
-    pub fn new(key: &[u8], conn: &Conn, upstream: &Upstream) -> CancelKey {
-        let packet = FirstPacket::cancel(key);
+    pub fn new(key: &[u8], conn: &Conn, listener: &Listener) -> CancelKey {
+        let packet = Packet::from(FirstPacket::cancel(key));
+        let server = conn.same_server(&listener.upstream);
+        let fits = |other: &Upstream| other.connects_like(&server);
         let route = Route {
-            server: conn.same_server(upstream),
+            server: listener.common.find_or_add(fits, || server.clone()),
             open: Arc::new(Semaphore::new(1)),
         };
-        ROUTES.lock().insert(packet.clone(), route.clone());
+        ROUTES.lock().insert(Arc::clone(&packet), route.clone());
         CancelKey { packet, route }
     }
 
@@ -82,7 +86,7 @@ impl std::fmt::Debug for CancelKey {
 pub async fn forward(packet: &[u8], upstream: &Upstream) {
     let known = ROUTES.lock().get(packet).cloned();
     let route = known.unwrap_or_else(|| Route {
-        server: upstream.clone(),
+        server: Arc::new(upstream.clone()),
         open: Arc::clone(&OF_STRANGERS),
     });
     route.send(packet).await;

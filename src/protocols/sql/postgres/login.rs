@@ -6,7 +6,6 @@ use super::authentication::Authentication;
 use super::cancel::{self, CancelKey};
 use super::proof::Borrowed;
 use super::set::{self, SessionSettings};
-use super::transaction::Pooled;
 use crate::base::Reason;
 use crate::decide::rules::FieldValue;
 use crate::decide::rules::database::Label;
@@ -102,7 +101,7 @@ async fn pass_through(holder: &mut Holder<'_, Postgres>, client: &ClientLink) ->
     let session = Postgres {
         cancel_key: None,
         settings: None,
-        pooled: Pooled::default(),
+        pooled: None,
     };
     let wanted = if holder.has_token() {
         Use::FencedWrite
@@ -155,7 +154,7 @@ async fn open(
         let report = Box::pin(proof::try_rights(holder, line, pid.err())).await?;
         return Err(answer_question(client, &report).await);
     }
-    let key = key.map(|key| CancelKey::new(&key, &server, &holder.gate().listener.upstream));
+    let key = key.map(|key| CancelKey::new(&key, &server, &holder.gate().listener));
     if let Err(end) = admit(holder, client, &mut server, pid).await {
         // Without this, the server would log a broken connection.
         let _best_effort = send_server(&mut server, PostgresConversation::QUIT).await;
@@ -172,8 +171,8 @@ async fn open(
     client.send(&last).await?;
     let session = Postgres {
         cancel_key: key,
-        settings: Some(SessionSettings::new(holder)),
-        pooled: Pooled::default(),
+        settings: (!holder.is_per_transaction()).then(|| Box::new(SessionSettings::new(holder))),
+        pooled: None,
     };
     Ok((session, server, conversation))
 }

@@ -36,9 +36,10 @@ use crate::wire::postgres::PostgresConversation;
 pub struct Postgres {
     /// `None` if the gate can't read the session, or the server has sent no key.
     cancel_key: Option<CancelKey>,
-    /// `None` if the gate can't read the session.
-    settings: Option<SessionSettings>,
-    pooled: Pooled,
+    /// `None` if the gate can't read the session, or with `scope: transaction`.
+    settings: Option<Box<SessionSettings>>,
+    /// Only with `scope: transaction`, from the first message on.
+    pooled: Option<Box<Pooled>>,
 }
 
 section! {

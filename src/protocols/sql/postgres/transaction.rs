@@ -29,6 +29,12 @@ pub struct Pooled {
     is_skipping: bool,
 }
 
+impl Postgres {
+    fn pooled(&mut self) -> &mut Pooled {
+        self.pooled.get_or_insert_default()
+    }
+}
+
 /// See [`Transactional::Task`].
 #[derive(Debug)]
 pub(crate) enum Task {
@@ -70,7 +76,7 @@ impl Transactional for Postgres {
         let Pooled {
             messages,
             is_skipping,
-        } = &mut self.pooled;
+        } = self.pooled();
         let start = if conversation.is_sending() {
             None
         } else {
@@ -122,7 +128,7 @@ impl Transactional for Postgres {
         conversation: &PostgresConversation,
         (_, more): (&Names, &Listed),
     ) -> Option<String> {
-        self.pooled.messages.outline(piece, conversation, more)
+        self.pooled().messages.outline(piece, conversation, more)
     }
 
     async fn perform(
@@ -134,7 +140,7 @@ impl Transactional for Postgres {
         let Pooled {
             messages,
             is_skipping,
-        } = &mut self.pooled;
+        } = self.pooled();
         let rest = finish_batch(server, None).await?;
         messages.confirm(server.conversation);
         *is_skipping = rest.has_failed;
@@ -203,8 +209,8 @@ impl Transactional for Postgres {
     }
 
     async fn roll_back(&mut self, server: &mut Server<'_>, rest: Rest, lasts: bool) -> Result<bool, End> {
-        self.pooled.messages.forget_portal();
-        self.pooled.is_skipping |= rest.has_failed && rest.is_broken_off;
+        self.pooled().messages.forget_portal();
+        self.pooled().is_skipping |= rest.has_failed && rest.is_broken_off;
         if lasts {
             let end = if server.conversation.in_transaction() {
                 "ROLLBACK; "

@@ -123,7 +123,10 @@ impl<D: Dialect> Holder<'_, D> {
             remote_parts: self.remote.parts.clone(),
             ..ProofState::identity(self)?
         };
-        serde_json::to_string(&identity).ok()
+        let mut text = serde_json::to_string(&identity).ok()?;
+        // The record keeps it for as long as the session is open.
+        text.shrink_to_fit();
+        Some(text)
     }
 
     /// The first such session of a core says it in the log.

@@ -4,7 +4,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use super::closing::Waiting;
-use super::{RELEASE_EVERY, Session};
+use super::{EARLY_RELEASES, RELEASE_EVERY, Session};
 use crate::base::Reason;
 use crate::observe::CutReason;
 use crate::protocols::sql::Dialect;
@@ -44,6 +44,10 @@ impl<D: Dialect> Session<'_, D> {
             .filter(|_| !waits_for_server || self.answer_len > 0)
             .map(|timeout| *self.moved_at.get_or_insert_with(Instant::now) + timeout)
             .map(|at| self.reader.deadline(at));
+        if self.early_releases > 0 && owes_nothing {
+            self.early_releases -= 1;
+            self.release_buffers();
+        }
         let rest_at = self.has_empty_buffers().then_some(self.release_at);
         let Some(deadline) = [stop_at, idle_at, rest_at].into_iter().flatten().min() else {
             return Poll::Pending;
@@ -60,15 +64,16 @@ impl<D: Dialect> Session<'_, D> {
             };
             return Poll::Ready(Err(End::new(Reason::BadRequest, why)));
         }
-        for buffer in [
-            &mut self.link.client.inbox,
-            &mut self.link.server.inbox,
-            &mut self.outbox,
-        ] {
-            buffer.release();
-        }
-        self.release_at = Instant::now() + RELEASE_EVERY;
+        self.release_buffers();
+        (self.release_at, self.early_releases) = (Instant::now() + RELEASE_EVERY, EARLY_RELEASES);
         self.poll_wait(cx)
+    }
+
+    #[cold]
+    fn release_buffers(&mut self) {
+        self.link.client.inbox.release();
+        self.link.server.inbox.release();
+        self.outbox.release();
     }
 
     /// When the stop ends the session, if nothing moves until then.

@@ -135,11 +135,15 @@ pub(crate) struct Rest {
     pub is_broken_off: bool,
 }
 
-/// Relays until the session has to end.
+/// Relays until the session has to end. Each scope's box has only what that scope needs.
 pub(crate) async fn relay<D: Transactional>(session: &mut Session<'_, D>) -> End {
-    if !session.holder.is_per_transaction() {
-        return session.run().await;
+    match session.holder.is_per_transaction() {
+        true => Box::pin(relay_transactions(session)).await,
+        false => Box::pin(session.run()).await,
     }
+}
+
+async fn relay_transactions<D: Transactional>(session: &mut Session<'_, D>) -> End {
     let outlives_lease = session.holder.outlives_lease();
     let mut transactions = Transactions {
         transaction: Transaction::new(&session.holder),
@@ -150,7 +154,7 @@ pub(crate) async fn relay<D: Transactional>(session: &mut Session<'_, D>) -> End
         outlives_lease,
         began_without_lease: (outlives_lease && !session.holder.has_lease()).then(Instant::now),
     };
-    Box::pin(session.run_as(&mut transactions)).await
+    session.run_as(&mut transactions).await
 }
 
 struct Transactions<C> {
@@ -317,7 +321,7 @@ impl<C: Conversation> Transactions<C> {
                                 .await?
                         }
                         false => {
-                            let admitted = D::admit(session, &self.transaction).await;
+                            let admitted = Box::pin(D::admit(session, &self.transaction)).await;
                             admitted.map_err(|end| self.name_statement(session, end, len))?
                         }
                     };

@@ -371,7 +371,8 @@ impl Transaction {
             holder.edit_login(|login| (login.settings, login.renewed) = (settings, None));
         }
         holder.stop_watching();
-        self.presented.clear();
+        // An idle connection keeps no memory for them.
+        self.presented = Vec::new();
         (self.phase, self.sent, self.queued) = (Phase::Empty, Past::default(), Past::default());
         self.is_replaced = false;
     }
