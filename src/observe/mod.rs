@@ -16,6 +16,7 @@ mod progress;
 pub mod recent;
 pub mod record;
 mod refusals;
+mod rule_counters;
 pub(crate) mod statement;
 mod tls;
 mod upstream_health;
@@ -46,6 +47,7 @@ pub(crate) use self::pace::paced;
 pub use self::progress::Progress;
 use self::recent::RecentActivity;
 use self::refusals::{Raises, Refusals};
+use self::rule_counters::{Counts, Requests, RuleCounters, UnfencedWrites};
 pub use self::tls::{NO_LISTENER, Side, TlsFiles, TlsMetrics};
 use self::upstream_health::UpstreamHealth;
 pub(crate) use self::upstream_health::{Occupancy, UpstreamFailures, UpstreamLevels};
@@ -114,8 +116,7 @@ const DECISIONS: [(Decision, &str); 8] = [
 /// The counters of one rule, or of the requests that no rule matches.
 #[derive(Clone, Debug)]
 pub struct Decisions {
-    by_decision: [RequestCounter; 8],
-    unfenced_writes: RequestCounter,
+    counts: Counts,
     /// A listener uses only those of its last counters.
     pub(crate) warnings: Arc<Warnings>,
     /// All rules of a listener share them.
@@ -127,29 +128,29 @@ impl Decisions {
     pub fn counts(&self) -> impl Iterator<Item = (&'static str, u64)> {
         DECISIONS
             .into_iter()
-            .map(|(decision, name)| (name, self.by_decision[decision as usize].get()))
+            .map(|(decision, name)| (name, self.counts.get(decision)))
     }
 
     /// How many writes went through without a token.
     #[must_use]
     pub fn unfenced_writes(&self) -> u64 {
-        self.unfenced_writes.get()
+        self.counts.unfenced()
     }
 
     /// Counts one request.
     pub fn count(&self, decision: Decision) {
-        self.by_decision[decision as usize].inc();
+        self.counts.add(decision, 1);
     }
 
     /// Counts `n` requests.
     pub fn count_many(&self, decision: Decision, n: u64) {
-        self.by_decision[decision as usize].inc_by(n);
+        self.counts.add(decision, n);
     }
 
     /// Counts `n` writes that pass without a token.
     pub(crate) fn count_many_unfenced(&self, n: u64) {
         self.count_many(Decision::Passed, n);
-        self.unfenced_writes.inc_by(n);
+        self.counts.add_unfenced(n);
     }
 
     /// Counts a request that is refused for this reason. With `observed` the rule only observes, and the
@@ -176,7 +177,7 @@ impl Decisions {
     /// Counts a write that goes through without a token: its rule has a place for a token, or no rule matches
     /// it. Its decision is counted separately.
     pub fn count_unfenced(&self) {
-        self.unfenced_writes.inc();
+        self.counts.add_unfenced(1);
     }
 }
 
@@ -187,8 +188,7 @@ type Labels<const N: usize> = [(&'static str, String); N];
 #[derive(Debug)]
 pub struct Metrics {
     registry: Mutex<Registry>,
-    requests: Family<Labels<4>, RequestCounter>,
-    unfenced_writes: Family<Labels<3>, RequestCounter>,
+    rules: RuleCounters,
     uncompared_writes: Family<Labels<1>, RequestCounter>,
     slow_writes: Family<Labels<1>, RequestCounter>,
     /// When a gate last began with these marks while they were empty, in seconds since 1970.
@@ -254,13 +254,19 @@ impl Metrics {
     pub fn new() -> Metrics {
         let mut registry = Registry::with_prefix("fencegate");
         // The text has the metrics in this order.
+        let rules = RuleCounters::default();
+        registry.register(
+            "requests",
+            "Requests by what was decided",
+            Requests(rules.clone()),
+        );
+        registry.register(
+            "unfenced_writes",
+            "Writes that were forwarded without the token that their rule reads, or that match no rule",
+            UnfencedWrites(rules.clone()),
+        );
         let metrics = Metrics {
-            requests: register(&mut registry, "requests", "Requests by what was decided"),
-            unfenced_writes: register(
-                &mut registry,
-                "unfenced_writes",
-                "Writes that were forwarded without the token that their rule reads, or that match no rule",
-            ),
+            rules,
             uncompared_writes: register(
                 &mut registry,
                 "uncompared_writes",
@@ -350,23 +356,13 @@ impl Metrics {
     /// The counters of a rule; `rule` is empty for the requests that no rule matches.
     #[must_use]
     pub fn decisions(&self, listener: &str, rule: &str, mode: &'static str) -> Decisions {
-        let [listener, rule, mode] = [("listener", listener), ("rule", rule), ("mode", mode)]
-            .map(|(label, value)| (label, value.to_owned()));
-        let uncompared = self
-            .uncompared_writes
-            .get_or_create_owned(std::array::from_ref(&listener));
-        let slow = self
-            .slow_writes
-            .get_or_create_owned(std::array::from_ref(&listener));
+        let labels = [("listener", listener.to_owned())];
+        let uncompared = self.uncompared_writes.get_or_create_owned(&labels);
+        let slow = self.slow_writes.get_or_create_owned(&labels);
         Decisions {
-            warnings: Arc::new(Warnings::new(&listener.1, uncompared, slow)),
-            upstream_failures: self.upstream_health.failures(&listener.1),
-            by_decision: DECISIONS.map(|(_, decision)| {
-                let decision = ("decision", decision.to_owned());
-                let labels = [listener.clone(), rule.clone(), mode.clone(), decision];
-                self.requests.get_or_create_owned(&labels)
-            }),
-            unfenced_writes: self.unfenced_writes.get_or_create_owned(&[listener, rule, mode]),
+            counts: self.rules.of(listener, rule, mode),
+            warnings: Arc::new(Warnings::new(listener, uncompared, slow)),
+            upstream_failures: self.upstream_health.failures(listener),
         }
     }
 

@@ -24,7 +24,7 @@ use super::stop::Stop;
 use super::store::{Closer, Opened, without_memos};
 use super::systemd::Systemd;
 use super::tenure::Tenures;
-use super::{Failure, OnPause, Source, end_hold, probe};
+use super::{Failure, OnPause, Source, end_hold, heap, probe};
 use crate::decide::rules::Forgetting;
 use crate::gate::Config;
 use crate::gate::upstream::limit_connections;
@@ -206,6 +206,7 @@ impl Running {
     /// Serves until it is told to stop, or can't go on.
     pub async fn operate(mut self, mut signals: Signals, closer: &mut Closer) -> Result<(), Failure> {
         let mut watch = Watch::new(&self.source.path);
+        heap::trim();
         self.systemd.ready(&self.current_keeper.get()).await;
         let (cores, current_keeper) = (self.cores.clone(), Arc::clone(&self.current_keeper));
         let heartbeat = self
@@ -236,6 +237,7 @@ impl Running {
         let reloading = tokio::task::spawn_blocking(move || {
             let forget_old_names = order.as_ref().is_some_and(|order| order.forget_old_names);
             let outcome = self.reload(&runtime, forget_old_names);
+            heap::trim();
             let _nobody_waits = order.map(|order| order.reply.send(outcome));
             self
         });
