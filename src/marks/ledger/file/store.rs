@@ -129,6 +129,10 @@ impl Store {
     ) -> Result<Head, Unfinished> {
         let mut attempted = None;
         let result = entered(&self.disk, || {
+            // Without a reader, the embedded store frees the replaced pages right after its commit, in a transaction
+            // of its own. That one's list of freed pages would be one more page in each commit. With a reader, the next
+            // commit frees them.
+            let _reader = self.database.begin_read()?;
             let txn = self.database.begin_write()?;
             let mut next = *head;
             next.sequence += 1;

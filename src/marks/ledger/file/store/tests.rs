@@ -93,3 +93,24 @@ fn a_commit_older_than_the_witness_is_found() {
         put_head(txn, &older).unwrap();
     }));
 }
+
+/// `contributing/marks.md` says what each page is for.
+#[test]
+fn a_raise_in_a_small_store_writes_seven_pages() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("store");
+    let (store, mut head) = two_marks(&path);
+    let mut changed_pages = |token| {
+        let (name, mark) = ("a".into(), mark(token));
+        let (raise, before) = (Change::Raise { name, mark }, std::fs::read(&path).unwrap());
+        head = store
+            .commit(&head, [&raise].into_iter(), None, &Edit::Keep)
+            .ok()
+            .unwrap();
+        let after = std::fs::read(&path).unwrap();
+        let pages = before.chunks(4096).zip(after.chunks(4096));
+        pages.filter(|(before, after)| before != after).count()
+    };
+    let counts: Vec<_> = (10..40).map(&mut changed_pages).collect();
+    assert_eq!(counts[20..], [7; 10]);
+}
