@@ -26,8 +26,8 @@ version: 2
   # The URLs of the etcd members. Use http:// for all of them, or https:// for all of them.
   #endpoints: ["http://127.0.0.1:2379"]
 
-  # All keys in etcd begin with this prefix. Instances in front of the same backend need the same prefix. Each backend
-  # needs its own.
+  # All keys in etcd begin with this prefix. Gates in front of the same store need the same prefix. Each store needs its
+  # own.
   #prefix: /fencegate/default/
 
   # With one, a single instance serves and the others stand by. With all, every instance serves.
@@ -127,35 +127,35 @@ listeners:
     # TLS between the clients and fencegate. When the files change, new connections use the new ones.
     #tls: { cert_file: /etc/fencegate/cert.pem, key_file: /etc/fencegate/key.pem, client_ca_file: /etc/fencegate/clients.pem }
 
-    # The backend that the requests go to.
+    # The store that the requests go to.
     upstream:
 
-      # The backend's address: http://HOST:PORT, https://HOST:PORT or unix:/PATH.
+      # The store's address: http://HOST:PORT, https://HOST:PORT or unix:/PATH.
       url: "http://127.0.0.1:9000"
 
-      # How long the backend may take for the head of its answer after it has got the whole request, and how long it may
+      # How long the store may take for the head of its answer after it has got the whole request, and how long it may
       # pause afterwards. With version: 2, the default is 1h.
       #response_timeout: 60s
 
       # How long a write may still take effect after its answer was lost. This must be at least the longest time that
-      # the backend works on one request. If it is too short, an older write can take effect after a newer one. If left
+      # the store works on one request. If it is too short, an older write can take effect after a newer one. If left
       # out, response_timeout. If both are left out, 60s.
       #settle_after: 60s
 
-      # last_byte is for a backend that drops a write if its body doesn't come whole. first_byte is for a backend that
+      # last_byte is for a store that drops a write if its body doesn't come whole. first_byte is for a store that
       # writes while the body comes. fencegate never cuts such a write once it has begun.
       #commit_point: last_byte
 
-      # Statuses that a proxy in front of the backend sends by itself. After such an answer, the write may still take
+      # Statuses that a proxy in front of the store sends by itself. After such an answer, the write may still take
       # effect.
       #in_doubt_statuses: [502, 504]
 
-      # The Host field that the backend gets, for a server with several sites. fencegate also translates the URLs in
-      # fields such as Destination and Location. If left out, the backend gets the client's Host field. With s3, a
+      # The Host field that the store gets, for a server with several sites. fencegate also translates the URLs in
+      # fields such as Destination and Location. If left out, the store gets the client's Host field. With s3, a
       # signature covers that field, so fencegate refuses a request that has another one.
       #host: files.example.com
 
-      # With this key, fencegate logs in to the backend itself, and drops the credentials that clients send. fencegate
+      # With this key, fencegate logs in to the store itself, and drops the credentials that clients send. fencegate
       # reads the files again when they change.
       #credentials: { basic: { username: gate, password_file: /run/secrets/store } }
 
@@ -163,17 +163,17 @@ listeners:
       # admits, so that the store's policy can deny all other writes. `fencegate lock-down` prints that policy.
       #referer_file: /run/secrets/referer
 
-      # How long it may take to connect to the backend, including the TLS handshake.
+      # How long it may take to connect to the store, including the TLS handshake.
       #connect_timeout: 2s
 
-      # How many connections to the backend may be open at the same time.
+      # How many connections to the store may be open at the same time.
       #max_connections: 1024
 
-      # TLS between fencegate and the backend. It is on if the URL asks for it, or if this key is there; `tls: {}` is
+      # TLS between fencegate and the store. It is on if the URL asks for it, or if this key is there; `tls: {}` is
       # enough. HTTP needs https://.
       #tls: { ca_file: /etc/fencegate/store-ca.pem, cert_file: /etc/fencegate/gate.pem, key_file: /etc/fencegate/gate.key, server_name: store.internal }
 
-    # The backend is an S3 store. Rules then see each request as the objects that it touches, as /BUCKET/KEY. With this
+    # The store is an S3 store. Rules then see each request as the objects that it touches, as /BUCKET/KEY. With this
     # key, errors is s3 and paths is lenient, unless you set them.
     #s3: { domains: [s3.example.com] }
 
@@ -192,7 +192,7 @@ listeners:
     # connection.
     #upgrades: refuse
 
-    # pass lets the backend redirect a write of an enforcing rule to another address than fencegate's. fencegate can't
+    # pass lets the store redirect a write of an enforcing rule to another address than fencegate's. fencegate can't
     # fence the write there.
     #redirects: refuse
 

@@ -75,8 +75,8 @@ pub struct EtcdTls {
 }
 
 section! {
-    /// Where the marks are durable. Each backend needs a store of its own. Never restore a store from a
-    /// backup: fencegate would accept old tokens again.
+    /// Where the marks are durable. Gates in front of different stores need different marks. Never restore the
+    /// marks from a backup: fencegate would accept old tokens again.
     pub struct StoreKeys = "store" => Store {
         /// file keeps the marks in a folder on this machine. etcd is for several instances of fencegate that
         /// share the marks. memory loses the marks when fencegate stops.
@@ -89,8 +89,8 @@ section! {
         id: Optional<Id> => "marks-5f0c2a9e41d7b386",
         /// The URLs of the etcd members. Use http:// for all of them, or https:// for all of them.
         endpoints: Optional<List<WithPlace<Endpoint>>> => "[\"http://127.0.0.1:2379\"]",
-        /// All keys in etcd begin with this prefix. Instances in front of the same backend need the same
-        /// prefix. Each backend needs its own.
+        /// All keys in etcd begin with this prefix. Gates in front of the same store need the same
+        /// prefix. Each store needs its own.
         prefix: Prefix = "/fencegate/default/",
         /// With one, a single instance serves and the others stand by. With all, every instance serves.
         active: Choice<Active> = "one",

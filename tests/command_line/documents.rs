@@ -84,11 +84,16 @@ fn the_links_of_the_reference_lead_to_each_key_of_each_protocol() {
 /// Asserts that a reader who begins at this heading finds each key of this map, with the schema's description.
 fn assert_described(reference: &str, heading: &str, map: &Value) {
     for (key, schema) in map["properties"].as_object().unwrap() {
-        let mut row = row_of(reference, heading, key);
-        if row.contains(SHARED) {
-            row = row_of(reference, &links(row)[0][1..], key);
-        }
         let description = schema["description"].as_str().unwrap();
+        let is_of_other_database = [("postgres", "MySQL only"), ("mysql", "PostgreSQL only")]
+            .iter()
+            .any(|(own, other)| heading.ends_with(own) && description.starts_with(other));
+        let row = row_of(reference, heading, key);
+        assert_eq!(row.is_none(), is_of_other_database, "{heading}: {key}");
+        let Some(mut row) = row else { continue };
+        if row.contains(SHARED) {
+            row = row_of(reference, &links(row)[0][1..], key).unwrap();
+        }
         assert!(row.ends_with(&format!("| {description} |")), "{heading}: {row}");
         if let Some(inner) = map_in(schema).filter(|_| key != "listeners") {
             assert_described(reference, &links(row)[0][1..], inner);
@@ -97,16 +102,15 @@ fn assert_described(reference: &str, heading: &str, map: &Value) {
 }
 
 /// The row of the reference that names this key, in the table below this heading.
-fn row_of<'r>(reference: &'r str, heading: &str, key: &str) -> &'r str {
+fn row_of<'r>(reference: &'r str, heading: &str, key: &str) -> Option<&'r str> {
     let mut lines = reference.lines();
     lines.find(|line| headings(line).any(|name| name == heading));
     let mut table = lines.take_while(|line| !line.starts_with('#'));
-    let row = table.find(|row| {
+    table.find(|row| {
         row.split('|')
             .nth(1)
             .is_some_and(|keys| keys.contains(&format!("`{key}`")))
-    });
-    row.unwrap_or_else(|| panic!("{heading} lacks {key}"))
+    })
 }
 
 /// The map with known keys that this schema allows: alone, in a list, or as one of several forms.

@@ -7,6 +7,7 @@
 use std::collections::HashMap;
 use std::fmt::Write;
 
+use crate::config::dialects::lacks;
 use crate::config::listener::{ProtocolEntry, keys_of};
 use crate::config::reader::key_path;
 use crate::config::root_keys;
@@ -16,13 +17,13 @@ use crate::config::shape::{Key, Shape, below};
 #[must_use]
 pub fn reference<S>(protocols: &[&ProtocolEntry<S>]) -> String {
     let mut tables = Tables::default();
-    tables.add_chapter("At the top".into(), "", &root_keys());
+    tables.add_chapter("At the top".into(), None, &root_keys());
     let mut links = Vec::new();
     for one in protocols {
         let title = format!("A listener with `protocol: {}`", one.word);
         links.push(link(one.word, &title));
         let keys = keys_of(one.word, one.about, one.keys);
-        tables.add_chapter(title, &format!(" ({})", one.word), &keys);
+        tables.add_chapter(title, Some(one.word), &keys);
     }
     let mut out = format!(
         "{OPENING}\nThe keys of a listener depend on its protocol: {}.\n",
@@ -54,40 +55,42 @@ struct Row {
 }
 
 impl Tables {
-    /// Adds a table of these keys, and those of the maps below them. `mark` follows the name of each map.
-    fn add_chapter(&mut self, title: String, mark: &str, keys: &[Key]) {
+    /// Adds a table of these keys, and those of the maps below them.
+    fn add_chapter(&mut self, title: String, protocol: Option<&str>, keys: &[Key]) {
         let at = self.0.len();
-        let rows = self.rows("", mark, keys);
+        let rows = self.rows("", protocol, keys);
         let paths = Vec::new();
         self.0.insert(at, Table { title, paths, rows });
     }
 
     /// Adds the table of a map, unless there is an equal one. Returns the title of that table.
-    fn add_map(&mut self, path: String, mark: &str, keys: &[Key]) -> String {
+    fn add_map(&mut self, path: String, protocol: Option<&str>, keys: &[Key]) -> String {
         let at = self.0.len();
-        let rows = self.rows(&path, mark, keys);
+        let rows = self.rows(&path, protocol, keys);
         if let Some(equal) = self.0.iter_mut().find(|table| table.rows == rows) {
             if !equal.paths.contains(&path) {
                 equal.paths.push(path);
             }
             return equal.title.clone();
         }
+        let mark = protocol.map(|word| format!(" ({word})")).unwrap_or_default();
         let (title, paths) = (format!("`{path}`{mark}"), vec![path]);
         self.0.insert(at, Table { title, paths, rows });
         self.0[at].title.clone()
     }
 
     /// The rows of these keys. It adds the tables that they link to.
-    fn rows(&mut self, path: &str, mark: &str, keys: &[Key]) -> Vec<Row> {
+    fn rows(&mut self, path: &str, protocol: Option<&str>, keys: &[Key]) -> Vec<Row> {
         let row = |key: &Key| {
             let mut value = in_words(&key.shape);
             if let Some((_, inner)) = below(&key.shape) {
-                value = link(&value, &self.add_map(key_path(path, key.name), mark, &inner));
+                value = link(&value, &self.add_map(key_path(path, key.name), protocol, &inner));
             }
             let cells = format!("{value} | {} | {}", default(key), key.text);
             Row { key: key.name, cells }
         };
-        keys.iter().map(row).collect()
+        let is_own = |key: &&Key| !protocol.is_some_and(|word| lacks(word, key.name));
+        keys.iter().filter(is_own).map(row).collect()
     }
 }
 

@@ -82,7 +82,7 @@ section! {
         username: Optional<Text> => "gate",
         /// The file with that user's password.
         password_file: Optional<File> => "/run/secrets/redis",
-        /// With this key, fencegate logs in to the backend itself, and drops the credentials that clients
+        /// With this key, fencegate logs in to the store itself, and drops the credentials that clients
         /// send. fencegate reads the files again when they change.
         credentials: Optional<CredentialKeys> => "{ username: gate, password_file: /run/secrets/redis }",
         /// Whether the gate records its connections to the server, and ends them there after a lost answer or a

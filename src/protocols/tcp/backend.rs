@@ -12,20 +12,20 @@ use crate::decide::rules::{Missing, TcpResource, TcpRule};
 use crate::{scalars, section, words};
 
 section! {
-    /// The backend.
+    /// The store.
     pub struct BackendKeys = "an upstream" => TcpUpstreamKeys {
-        /// The backend's address: tcp://HOST:PORT or unix:/PATH. Required without destinations.
+        /// The store's address: tcp://HOST:PORT or unix:/PATH. Required without destinations.
         url: Optional<TcpUrl> => "tcp://127.0.0.1:7000",
         /// In place of url: the nodes of a cluster, as HOST:PORT or CIDR:PORT. Each session goes to the node that
         /// its job under hold --catch has asked for.
         destinations: Optional<List<Nodes>> => "['10.0.5.0/24:9092']",
         /// How long what a session sent may still take effect once its connection is lost. A session that is
-        /// cut waits as long for the backend to close its side.
+        /// cut waits as long for the store to close its side.
         settle_after: Positive = "60s",
-        /// What a session is when the backend has closed it. in_doubt is for a backend that closes while it still works
+        /// What a session is when the store has closed it. in_doubt is for a store that closes while it still works
         /// on a request: a new holder then waits for settle_after.
         after_close: Choice<AfterClose> = "settled",
-        /// v2 tells the backend the client's address in a PROXY header.
+        /// v2 tells the store the client's address in a PROXY header.
         proxy_protocol: Choice<ProxyProtocol> = "none",
         ..shared: UpstreamKeys,
     }

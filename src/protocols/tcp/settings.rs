@@ -25,7 +25,7 @@ section! {
     /// A listener of any protocol over TCP.
     pub struct TcpKeys = "a listener" {
         ..listener: ListenerKeys,
-        /// The backend.
+        /// The store.
         upstream: TcpUpstreamKeys,
         /// Whether each connection begins with a PROXY header, version 1 or 2. If left out, as the rule needs
         /// it.

@@ -20,7 +20,7 @@ use crate::decide::rules::Allow;
 use crate::{scalars, section};
 
 section! {
-    /// How the gate logs in to the backend.
+    /// How the gate logs in to the store.
     pub struct CredentialKeys = "credentials" => Credentials<Login> {
         /// HTTP Basic authentication.
         basic: Optional<BasicKeys>,

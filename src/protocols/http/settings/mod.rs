@@ -108,9 +108,9 @@ section! {
     /// A listener that speaks HTTP/1.1 and HTTP/2.
     pub struct HttpKeys = "a listener" {
         ..listener: ListenerKeys,
-        /// The backend that the requests go to.
+        /// The store that the requests go to.
         upstream: HttpUpstreamKeys,
-        /// The backend is an S3 store. Rules then see each request as the objects that it touches, as
+        /// The store is an S3 store. Rules then see each request as the objects that it touches, as
         /// /BUCKET/KEY. With this key, errors is s3 and paths is lenient, unless you set them.
         s3: Optional<S3Keys> => "{ domains: [s3.example.com] }",
         /// The format of fencegate's own error answers: problem is JSON (RFC 9457), and s3 is the XML that S3
@@ -125,7 +125,7 @@ section! {
         /// pass lets clients switch to another protocol, such as WebSocket. fencegate can't fence anything on
         /// such a connection.
         upgrades: Choice<Upgrades> = "refuse",
-        /// pass lets the backend redirect a write of an enforcing rule to another address than fencegate's.
+        /// pass lets the store redirect a write of an enforcing rule to another address than fencegate's.
         /// fencegate can't fence the write there.
         redirects: Choice<Redirects> = "refuse",
         /// Whether fencegate adds X-Forwarded-For, X-Forwarded-Proto and Via to requests.
@@ -140,28 +140,28 @@ section! {
 }
 
 section! {
-    /// The backend.
+    /// The store.
     pub struct HttpUpstreamKeys = "an upstream" {
-        /// The backend's address: http://HOST:PORT, https://HOST:PORT or unix:/PATH.
+        /// The store's address: http://HOST:PORT, https://HOST:PORT or unix:/PATH.
         url: HttpUrl => "http://127.0.0.1:9000",
-        /// How long the backend may take for the head of its answer after it has got the whole request, and
+        /// How long the store may take for the head of its answer after it has got the whole request, and
         /// how long it may pause afterwards. With version: 2, the default is 1h.
         response_timeout: Positive = "60s",
         /// How long a write may still take effect after its answer was lost. This must be at least the
-        /// longest time that the backend works on one request. If it is too short, an older write can take
+        /// longest time that the store works on one request. If it is too short, an older write can take
         /// effect after a newer one. If left out, response_timeout. If both are left out, 60s.
         settle_after: Optional<Positive> => "60s",
-        /// last_byte is for a backend that drops a write if its body doesn't come whole. first_byte is for a
-        /// backend that writes while the body comes. fencegate never cuts such a write once it has begun.
+        /// last_byte is for a store that drops a write if its body doesn't come whole. first_byte is for a
+        /// store that writes while the body comes. fencegate never cuts such a write once it has begun.
         commit_point: Choice<CommitPoint> = "last_byte",
-        /// Statuses that a proxy in front of the backend sends by itself. After such an answer, the write may
+        /// Statuses that a proxy in front of the store sends by itself. After such an answer, the write may
         /// still take effect.
         in_doubt_statuses: List<Status> = "[502, 504]",
-        /// The Host field that the backend gets, for a server with several sites. fencegate also translates the
-        /// URLs in fields such as Destination and Location. If left out, the backend gets the client's Host field.
+        /// The Host field that the store gets, for a server with several sites. fencegate also translates the
+        /// URLs in fields such as Destination and Location. If left out, the store gets the client's Host field.
         /// With s3, a signature covers that field, so fencegate refuses a request that has another one.
         host: Optional<SiteName> => "files.example.com",
-        /// With this key, fencegate logs in to the backend itself, and drops the credentials that clients
+        /// With this key, fencegate logs in to the store itself, and drops the credentials that clients
         /// send. fencegate reads the files again when they change.
         credentials: Optional<CredentialKeys> => "{ basic: { username: gate, password_file: /run/secrets/store } }",
         /// With s3: the file with a random secret. fencegate sends it as the field Referer of each write that a rule admits,

@@ -31,7 +31,7 @@ section! {
         /// raise compares the tokens of reads too, and a higher token raises the mark. ignore lets reads pass
         /// as if they had no token.
         reads: Choice<Reads> = "raise",
-        /// Whether the backend ignores letter case in names. Then two names that differ only in letter case
+        /// Whether the store ignores letter case in names. Then two names that differ only in letter case
         /// are the same resource.
         fold_case: Flag = "false",
         /// fence compares tokens. deny refuses all writes that the rule takes.
