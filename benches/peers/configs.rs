@@ -22,6 +22,7 @@ pub fn fencegate(setup: Setup, port: u16, folder: &Path) -> String {
     let tls = if_tls(setup, |cert| {
         format!("tls: {{ cert_file: '{cert}', key_file: '{cert}.key' }}")
     });
+    let limit = only_if(setup.many_clients, ", max_connections: 6000");
     format!(
         "version: 1
 store: {{ kind: file, path: '{store}/data' }}
@@ -29,7 +30,7 @@ admin: {{ bind: '127.0.0.1:{admin}' }}
 listeners:
   - name: l
     bind: '127.0.0.1:{port}'
-    upstream: {{ url: '{scheme}://127.0.0.1:{backend}', settle_after: 5s }}
+    upstream: {{ url: '{scheme}://127.0.0.1:{backend}', settle_after: 5s{limit} }}
     {tls}
 {listener}"
     )
@@ -49,10 +50,11 @@ pub fn haproxy(setup: Setup, port: u16, candidate: &Candidate) -> String {
     );
     let splice = only_if(candidate.name == "haproxy-splice", HAPROXY_SPLICE);
     let fence = only_if(candidate.fences(), HAPROXY_FENCE);
+    let clients = if setup.many_clients { 6000 } else { 1000 };
     format!(
         "global
   nbthread {cores}
-  maxconn 1000
+  maxconn {clients}
   tune.pipesize 524288
 listen l
   bind 127.0.0.1:{port} {tls}
@@ -205,9 +207,13 @@ const ENVOY_FENCE: &str = "
                     marks[name] = token
                   end";
 
-/// pgbouncer runs in session mode. It checks no passwords, because hashing them would count as its cost.
+/// pgbouncer usually runs in session mode. It checks no passwords, because hashing them would count as its cost.
 pub fn pgbouncer(setup: Setup, port: u16) -> String {
     let backend = setup.backend;
+    let pooling = only_if(
+        setup.many_clients,
+        "pool_mode = transaction\nmax_client_conn = 6000",
+    );
     format!(
         "[databases]
 postgres = host=127.0.0.1 port={backend} user=me password={PASSWORD}
@@ -218,6 +224,7 @@ unix_socket_dir =
 auth_type = any
 pkt_buf = 16384
 ignore_startup_parameters = options
+{pooling}
 "
     )
 }

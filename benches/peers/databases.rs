@@ -191,7 +191,8 @@ pub fn start_mariadb(port: u16, folder: &Path) -> Process {
             .current_dir(folder),
     );
     let options = format!(
-        "{options} --bind-address=127.0.0.1 --port={port} --socket={path}/socket --init-file={path}/users.sql"
+        "{options} --bind-address=127.0.0.1 --port={port} --max-connections=6000 \
+         --socket={path}/socket --init-file={path}/users.sql"
     );
     let mut server = unprivileged("/usr/sbin/mariadbd");
     Process::listening(server.args(options.split(' ')).current_dir(folder), port)

@@ -27,6 +27,8 @@ mod forgetting;
 mod gates;
 mod http;
 mod http1;
+mod idle;
+mod jobs;
 mod listing;
 mod logins;
 mod options;
@@ -50,6 +52,8 @@ fn main() {
     tcp::measure(&mut table);
     databases::measure(&mut table);
     transactions::measure(&mut table);
+    jobs::measure(&mut table);
+    idle::measure(&mut table);
     http::measure_cores(&mut table);
     rules::measure(&mut table);
     s3::measure(&mut table);

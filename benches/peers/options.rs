@@ -41,7 +41,7 @@ pub fn candidates(peers: &[&str]) -> Vec<Candidate> {
         .collect()
 }
 
-fn peer(name: &str) -> Candidate {
+pub fn peer(name: &str) -> Candidate {
     let (product, program) = match name {
         "haproxy" | "haproxy-splice" | "haproxy-fence" => (Product::Haproxy, "/usr/sbin/haproxy".into()),
         "nginx" | "nginx-fence" => (Product::Nginx, "/usr/sbin/nginx".into()),

@@ -12,6 +12,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 pub use self::ports::free_port;
 
@@ -133,4 +134,11 @@ pub fn wait_until(event: &str, has_happened: impl FnMut() -> bool) {
 pub fn is_root() -> bool {
     // SAFETY: the call has no arguments.
     unsafe { libc::geteuid() == 0 }
+}
+
+/// Raises the limit of open files as far as it may go, also for the processes that start after this.
+pub fn allow_many_files() {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit).unwrap();
 }

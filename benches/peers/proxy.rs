@@ -58,6 +58,8 @@ pub struct Setup<'a> {
     pub tls: Option<&'a Path>,
     pub http2: bool,
     pub large_bodies: bool,
+    /// Thousands of clients connect. pgbouncer then lends them a server only for a transaction.
+    pub many_clients: bool,
     pub cores: usize,
     /// The folder of fencegate's marks. `None` means a new folder.
     pub store: Option<&'a Path>,
@@ -71,6 +73,7 @@ impl<'a> Setup<'a> {
             tls: None,
             http2: false,
             large_bodies: false,
+            many_clients: false,
             cores: 1,
             store: None,
         }

@@ -87,6 +87,24 @@ impl Table {
         self.add(case, &unit, &candidates, &ratios, |ratio| *ratio);
     }
 
+    /// Adds a row with each value as a ratio to the first candidate's in the same turn.
+    pub fn add_relative<T>(
+        &mut self,
+        case: &str,
+        what: &str,
+        candidates: &[Candidate],
+        results: &[Vec<T>],
+        value: impl Fn(&T) -> f64,
+    ) {
+        let ratios = |own: &Vec<T>| {
+            let pairs = own.iter().zip(&results[0]);
+            pairs.map(|(own, base)| value(own) / value(base)).collect()
+        };
+        let ratios: Vec<Vec<f64>> = results.iter().map(ratios).collect();
+        let unit = format!("{what} ÷ {}", candidates[0].name);
+        self.add(case, &unit, candidates, &ratios, |ratio| *ratio);
+    }
+
     /// Adds a row. `results` has the turns of each candidate, and `value` takes the number from a turn.
     pub fn add<T>(
         &mut self,

@@ -83,15 +83,7 @@ fn compare<C: Client>(table: &mut Table, case: &str, port: u16) {
     });
     let candidates: Vec<_> = proxies.iter().map(|proxy| proxy.candidate.clone()).collect();
     table.add(case, "transactions/s", &candidates, &rates, |rate| *rate);
-    let ratios = |own: &Vec<f64>| {
-        own.iter()
-            .zip(&rates[0])
-            .map(|(rate, base)| rate / base)
-            .collect()
-    };
-    let ratios: Vec<Vec<f64>> = rates.iter().map(ratios).collect();
-    let unit = format!("the same ÷ {}", candidates[0].name);
-    table.add(case, &unit, &candidates, &ratios, |ratio| *ratio);
+    table.add_relative(case, "the same", &candidates, &rates, |rate| *rate);
 }
 
 /// Returns the transactions a second. None of them may fail.
