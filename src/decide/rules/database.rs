@@ -93,7 +93,7 @@ pub enum LoginField {
 }
 
 /// What a client has said about its session.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Login {
     /// The user's name.
     pub user: String,

@@ -56,7 +56,8 @@ pub struct Holder<'k, D: Dialect> {
     pub(super) tracked: TrackedSession,
     pub(super) origin: Origin,
     cert: Option<Box<ClientCert>>,
-    login: Login,
+    /// Idle sessions may share it.
+    login: Arc<Login>,
     /// The scope of the first login's rule.
     scope: Option<Scope>,
     /// Who the login says the client is.
@@ -104,7 +105,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             keepers,
             origin: Origin::at(peer),
             cert: None,
-            login: Login::default(),
+            login: Arc::default(),
             scope: None,
             stated: Stated::default(),
             claims,
@@ -138,7 +139,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             }
             let (header, _) = Header::parse(&bytes, PROXY_MAX).ok()??;
             self.origin.announced = header.addresses.map(|addresses| addresses.source);
-            self.login.tlvs = header
+            Arc::make_mut(&mut self.login).tlvs = header
                 .tlvs()
                 .map(|(kind, value)| (kind, value.to_vec()))
                 .collect();
@@ -213,23 +214,23 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     /// The client has sent a login.
     pub fn present(&mut self, user: &[u8], database: &[u8], settings: Vec<(Vec<u8>, Vec<u8>)>) {
-        self.login.user = String::from_utf8_lossy(user).into_owned();
-        self.login.database = String::from_utf8_lossy(database).into_owned();
-        (self.login.settings, self.has_unread_token) = (settings, false);
-        self.login.settings.shrink_to_fit();
+        let login = Arc::make_mut(&mut self.login);
+        login.user = String::from_utf8_lossy(user).into_owned();
+        login.database = String::from_utf8_lossy(database).into_owned();
+        (login.settings, self.has_unread_token) = (settings, false);
         self.judge();
         self.scope = self.scope.or(Some(self.scope_of_rule()));
     }
 
     /// The client has sent a token in its open session.
     pub fn renew(&mut self, token: &[u8]) {
-        self.login.renewed = Some(token.to_vec());
+        Arc::make_mut(&mut self.login).renewed = Some(token.to_vec());
         self.judge();
     }
 
     /// A statement has changed what the client says about its session.
     pub(crate) fn change_login(&mut self, login: Login) {
-        self.login = login;
+        self.login = Arc::new(login);
         self.judge();
     }
 
@@ -443,7 +444,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     }
 
     fn tell(&self, refusal: &Refusal, observed: bool) {
-        let Login { database, user, .. } = &self.login;
+        let Login { database, user, .. } = &*self.login;
         let subject = (!user.is_empty()).then(|| format!("database={database} user={user}"));
         let event = events::Refusal {
             subject: subject.as_deref(),

@@ -13,6 +13,7 @@ mod harmless;
 mod holder;
 mod identity;
 mod last_answers;
+mod latest;
 mod link;
 pub mod mysql;
 mod names;
@@ -30,11 +31,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 pub use self::holder::Holder;
 use self::holder::Keepers;
+use self::latest::Latest;
 pub use self::link::{ClientLink, End, Link, read_server, send_server};
 pub(crate) use self::names::{SessionNames, check_login, not_read, shown};
 pub use self::session::Screened;
@@ -43,7 +44,7 @@ pub use self::settings::{RuleKeys, ServerKeys, SessionKeys, Settings, check};
 use crate::base::Idle;
 use crate::config::{Configured, Listener, Reader, Section};
 use crate::decide::proof::{Case, Finding};
-use crate::decide::rules::database::DatabaseRules;
+use crate::decide::rules::database::{DatabaseRules, Login};
 use crate::gate::upstream::{self, Amiss, Conn, Guide, Pool, Search};
 use crate::gate::{Asked, CurrentGate, Gate, Protocol};
 use crate::marks::keeper::Flight;
@@ -185,23 +186,12 @@ pub struct Core {
     pool: Pool,
     /// See `room.rs`.
     spare: Pool,
-    /// The names of the latest session. The sessions of a pool have the same ones, and share them.
-    names: Mutex<Names>,
+    names: Latest<Names>,
+    login: Latest<Arc<Login>>,
     /// The log has said why a session has no identity.
     has_told_no_proof: AtomicBool,
     /// The log has said that work can outlive a session.
     has_told_gap: AtomicBool,
-}
-
-impl Core {
-    /// Equal names that take no memory of their own, if the session before had them too.
-    fn share(&self, names: Names) -> Names {
-        let mut latest = self.names.lock();
-        if *latest != names {
-            *latest = names;
-        }
-        latest.clone()
-    }
 }
 
 impl<D: Dialect> Protocol for Database<D> {
@@ -234,7 +224,8 @@ impl<D: Dialect> Protocol for Database<D> {
         Core {
             pool: gate.pool().without_tls(),
             spare: gate.pool().without_tls().into_spare(),
-            names: Mutex::default(),
+            names: Latest::default(),
+            login: Latest::default(),
             has_told_no_proof: AtomicBool::new(false),
             has_told_gap: AtomicBool::new(false),
         }

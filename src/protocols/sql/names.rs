@@ -32,13 +32,14 @@ impl SessionNames {
         let of_others = rules.samples().flat_map(DatabaseRule::settings);
         let names = own.chain(of_others.filter(|(name, source)| has_one_purpose(rules, name, source)));
         let usual = usual_names::<D>(holder.is_per_transaction()).iter().copied();
-        let names = names.map(|(name, _)| name).chain([reserved]).chain(usual);
+        let mut names = Names::new(names.map(|(name, _)| name).chain([reserved]).chain(usual));
+        holder.parts().0.names.share(&mut names);
         let harmless = holder
             .rule()
             .and_then(|rule| rules.former.harmless.get(rule.index));
         SessionNames {
             harmless: listed(D::WORD, harmless.into_iter().flatten()).unwrap_or_default(),
-            names: holder.parts().0.share(Names::new(names)),
+            names,
             reserved,
             rules: Arc::downgrade(rules),
             rule: holder.rule().map(|rule| rule.index),

@@ -151,6 +151,18 @@ impl LoginPacket {
         })
     }
 
+    /// Only what the later commands of its session need.
+    pub(crate) fn into_terms(self) -> LoginPacket {
+        LoginPacket {
+            user: Vec::new(),
+            database: Vec::new(),
+            attributes: Vec::new(),
+            proof: Vec::new(),
+            plugin: Vec::new(),
+            ..self
+        }
+    }
+
     /// Checks that the server reads the names of the user and the database as the gate does.
     ///
     /// # Errors

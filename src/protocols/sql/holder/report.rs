@@ -27,7 +27,7 @@ impl<D: Dialect> Holder<'_, D> {
             user: user.to_owned(),
             // Without a token, a session may count as a reader.
             renewed: Some(b"-".into()),
-            ..self.login.clone()
+            ..self.login().clone()
         };
         let rules = &self.gate().settings.rules;
         let mut report = self

@@ -1,5 +1,7 @@
 //! What a holder does differently if its tokens belong to its transactions.
 
+use std::sync::Arc;
+
 use super::Holder;
 use crate::base::Reason;
 use crate::decide::rules::Scope;
@@ -57,7 +59,7 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// Changes what the client says about its transaction.
     pub(in crate::protocols::sql) fn edit_login(&mut self, edit: impl FnOnce(&mut Login)) {
-        edit(&mut self.login);
+        edit(Arc::make_mut(&mut self.login));
         self.judge();
     }
 
@@ -69,7 +71,12 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// The session has changed to a database with the same fences.
     pub(crate) fn note_database(&mut self, database: String) {
-        self.login.database = database;
+        Arc::make_mut(&mut self.login).database = database;
+    }
+
+    /// The connections of a pool have the same login between their transactions.
+    pub(in crate::protocols::sql) fn share_login(&mut self) {
+        self.serving.core.login.share(&mut self.login);
     }
 
     /// A newer holder doesn't concern the session any more.

@@ -46,7 +46,7 @@ impl<D: Dialect> Session<'_, D> {
             .map(|at| self.reader.deadline(at));
         if self.early_releases > 0 && owes_nothing {
             self.early_releases -= 1;
-            self.release_buffers();
+            self.release_memory();
         }
         let rest_at = self.has_empty_buffers().then_some(self.release_at);
         let Some(deadline) = [stop_at, idle_at, rest_at].into_iter().flatten().min() else {
@@ -64,16 +64,17 @@ impl<D: Dialect> Session<'_, D> {
             };
             return Poll::Ready(Err(End::new(Reason::BadRequest, why)));
         }
-        self.release_buffers();
+        self.release_memory();
         (self.release_at, self.early_releases) = (Instant::now() + RELEASE_EVERY, EARLY_RELEASES);
         self.poll_wait(cx)
     }
 
     #[cold]
-    fn release_buffers(&mut self) {
+    fn release_memory(&mut self) {
         self.link.client.inbox.release();
         self.link.server.inbox.release();
         self.outbox.release();
+        self.holder.share_login();
     }
 
     /// When the stop ends the session, if nothing moves until then.
