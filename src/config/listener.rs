@@ -10,6 +10,7 @@ use super::across::check_across;
 use super::client::Access;
 use super::common::Common;
 use super::kinds::Optional;
+use super::own_password::OwnPassword;
 use super::problem::At;
 use super::reader::{Item, Map, Places, Reader};
 use super::sentinels::{SentinelAccess, SentinelKeys};
@@ -66,6 +67,8 @@ pub struct Listener {
     pub upstream: Upstream,
     /// The way to the Sentinels, if the backend's URL names some.
     pub(crate) sentinels: Option<SentinelAccess>,
+    /// `upstream.password_file`.
+    pub(crate) own_password: Option<OwnPassword>,
     pub(crate) access: Access,
     /// What the `version` of its configuration means.
     pub(crate) behaviour: Behaviour,
@@ -226,6 +229,7 @@ impl ListenerKeys {
             tls,
             upstream,
             sentinels: sentinels.filter(|_| url.names_several()),
+            own_password: reader.own_password.take(),
             access: reader.access.clone(),
             behaviour: reader.behaviour,
             all_warnings: OnceLock::new(),

@@ -24,6 +24,7 @@ mod key;
 mod kinds;
 mod listener;
 mod locks;
+mod own_password;
 mod paths;
 mod problem;
 mod process;
@@ -68,6 +69,7 @@ pub use self::listener::{
     Configured, Listener, ListenerKeys, ProtocolEntry, Upstream, UpstreamKeys, settle_after,
 };
 pub use self::locks::LockService;
+pub(crate) use self::own_password::OwnPassword;
 pub use self::problem::{At, Problem, Problems};
 pub use self::process::{Admin, Log, LogFormat};
 pub use self::proxy::{Tlv, accept_proxy};

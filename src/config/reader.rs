@@ -141,6 +141,8 @@ pub struct Reader {
     pub(super) expressions: Expressions,
     /// What the backend's URL says about TLS, in the listener that is being read.
     pub(super) url_tls: UrlTls,
+    /// `upstream.password_file` of the listener that is being read.
+    pub(super) own_password: Option<super::OwnPassword>,
     /// Who may use the listener that is being read.
     pub(super) access: Access,
     /// The configuration's file.

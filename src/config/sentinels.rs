@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use super::kinds::{Either, Optional};
+use super::own_password::OwnPassword;
 use super::reader::Reader;
-use super::secret::in_file;
 use super::tls::ClientTlsKeys;
 use super::url::Url;
 use super::values::{File, Flag, Text};
-use crate::base::Secret;
 use crate::net::ClientTls;
 use crate::section;
 
@@ -29,7 +28,7 @@ section! {
 #[derive(Clone, Debug)]
 pub(crate) struct SentinelAccess {
     /// A user's name, and the password.
-    pub(crate) login: Option<(Option<String>, Secret)>,
+    pub(crate) login: Option<(Option<String>, OwnPassword)>,
     pub(crate) tls: Option<Arc<ClientTls>>,
 }
 
@@ -51,7 +50,7 @@ impl SentinelKeys {
         let login = match (&self.sentinel_username, &self.sentinel_password_file) {
             (username, Some(path)) => Some((
                 username.clone(),
-                in_file(reader, places, "sentinel_password_file", path)?,
+                OwnPassword::read(reader, places, "sentinel_password_file", path)?,
             )),
             (None, None) => None,
             (Some(_), None) => {

@@ -1,4 +1,4 @@
-//! Looks at the files of TLS, of `upstream.credentials` and of `clients` about once a second. Changed files are
+//! Looks at the files of TLS, of the gate's logins and of `clients` about once a second. Changed files are
 //! used if they are valid. Invalid files are logged, and the old ones stay in use, except for those of a client.
 
 use std::sync::Arc;
@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use prometheus_client::metrics::gauge::Gauge;
 
-use crate::config::Listener;
+use super::succession::One;
+use crate::config::{Listener, OwnPassword};
 use crate::gate::Config;
 use crate::net::{Refreshed, Watched};
 use crate::observe::{Metrics, NO_LISTENER, Side, TlsFiles};
@@ -73,16 +74,15 @@ impl Certificates {
         let credentials = config
             .listeners
             .iter()
-            .filter(|one| one.listener.role.is_none())
-            .filter_map(|one| {
-                let (listener, watched) = (Arc::clone(&one.listener.name), one.settings.credentials()?);
+            .flat_map(|one| secrets_of(one).map(move |watched| (Arc::clone(&one.listener.name), watched)))
+            .map(|(listener, watched)| {
                 let in_use = metrics.tls.credentials_in_use(&listener);
                 in_use.set(1);
-                Some(CredentialFiles {
+                CredentialFiles {
                     listener,
                     watched,
                     in_use,
-                })
+                }
             });
         let listeners = config.listeners.iter().map(|one| Arc::clone(&one.listener));
         Certificates {
@@ -118,6 +118,20 @@ impl Certificates {
             }
         }
     }
+}
+
+/// The files with which the gate logs in. A role has a task of its own.
+fn secrets_of(one: &One) -> impl Iterator<Item = Arc<dyn Watched>> {
+    let listener = &one.listener;
+    let of_sentinels = listener.sentinels.iter().flat_map(|access| &access.login);
+    let passwords = listener
+        .own_password
+        .iter()
+        .chain(of_sentinels.map(|(_, password)| password));
+    let credentials = one.settings.credentials().filter(|_| listener.role.is_none());
+    credentials
+        .into_iter()
+        .chain(passwords.filter_map(OwnPassword::watched))
 }
 
 fn look_at_clients(Listener { name, access, .. }: &Listener) {

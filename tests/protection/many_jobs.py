@@ -82,6 +82,11 @@ def postgres():
         assert (done.returncode == 0) == (file != "wrong"), done
     wait_for_connections(1)
 
+    # A corrected file needs no reload.
+    sh(GATE, "cp password wrong")
+    until(GATE, "PGOPTIONS='-c fencegate.token=1' psql -h 127.0.0.1 -p 7000 -U job0 db0 -c 'SELECT 1'")
+    wait_for_connections(1)
+
 
 def mariadb_and_redis():
     start_mariadb()
@@ -95,7 +100,8 @@ def mariadb_and_redis():
         rule = {"name": "all", "match": {"keys": "own"}, "resource": "own", "token": {"connection": True}}
         return {"protocol": "redis", "upstream": upstream, "rules": [rule]}
 
-    serve_listeners([redis("password"), redis("same-password")] * 4 + [mysql] * 8)
+    with_own_user = {**redis(""), "upstream": {"url": "redis://store", "username": "other", "password_file": "wrong"}}
+    serve_listeners([redis("password"), redis("same-password")] * 4 + [mysql] * 8 + [with_own_user])
 
     def writes(at):
         return f"printf 'FENCE 1\\nSET own 1\\n' | redis-cli -p {7000 + at} | tail -n 1 | grep -x OK"
@@ -103,10 +109,13 @@ def mariadb_and_redis():
     def wait_for_redis(count):
         until(STORE, f"redis-cli -a administrator CLIENT LIST | grep -c user=job | grep -x {count}")
 
+    def wait_for_mariadb(count):
+        until(STORE, f"{MARIADB} -Ne \"SELECT count(*) FROM information_schema.processlist WHERE user = 'gate'\" | grep -x {count}")
+
     for at in range(8):
         sh(GATE, writes(at))
     time.sleep(FIRST_QUESTION)
-    until(STORE, f"{MARIADB} -Ne \"SELECT count(*) FROM information_schema.processlist WHERE user = 'gate'\" | grep -x 1")
+    wait_for_mariadb(1)
     # One asks for the server's role, and one for its commands.
     wait_for_redis(2)
 
@@ -116,6 +125,12 @@ def mariadb_and_redis():
     sh(STORE, "redis-cli -a administrator CLIENT KILL USER job")
     sh(GATE, writes(1))
     wait_for_redis(2)
+
+    # The gate's own users follow their files too.
+    wait_for_mariadb(0)
+    sh(GATE, "cp same-password password; cp same-password wrong")
+    until(GATE, f"printf 'AUTH job {PASSWORD}\\nFENCE 1\\nSET own 1\\n' | redis-cli -p 7016 | tail -n 1 | grep -x OK")
+    wait_for_mariadb(1)
 
 
 main(postgres, mariadb_and_redis)

@@ -159,7 +159,7 @@ impl Control {
     ) -> Control {
         Control::over(
             Control::pool(listener).along(route),
-            OwnUser::of(settings),
+            OwnUser::of(listener, settings),
             patience,
         )
     }

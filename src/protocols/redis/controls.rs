@@ -43,8 +43,8 @@ impl Controls {
     /// The control connection to the address of a session's connection, and the survey of the server there.
     pub(super) fn beside(&self, gate: &Gate, conn: Option<&Conn>) -> (Control, Arc<Survey>) {
         let (server, now) = (conn.and_then(Conn::whereabouts), Instant::now());
-        let user = OwnUser::of(&gate.settings).fixed();
-        let fits = |entry: &Entry| entry.shared.server == server && entry.shared.user == user.current();
+        let user = OwnUser::of(&gate.listener, &gate.settings).current();
+        let fits = |entry: &Entry| entry.shared.server == server && entry.shared.user == user;
         let mut entries = self.0.lock();
         let mut entry = match entries.iter().position(fits) {
             Some(at) => entries.remove(at),
@@ -81,25 +81,28 @@ impl Controls {
 }
 
 impl Shared {
-    fn of(gate: &Gate, server: Option<Whereabouts>, user: OwnUser) -> Arc<Shared> {
+    fn of(gate: &Gate, server: Option<Whereabouts>, user: Option<Arc<User>>) -> Arc<Shared> {
         let (upstream, core) = (&gate.listener.upstream, thread::current().id());
         // A server that is busy with another client's slow command answers late. A client waits for the
         // answer to the gate's question as long as it would for its own reply.
         let patience = gate.settings.keys.upstream.response_timeout;
-        let login = user.current();
         let fits = |other: &Shared| {
             (other.core, other.patience) == (core, patience)
-                && (&other.server, &other.user) == (&server, &login)
+                && (&other.server, &other.user) == (&server, &user)
                 && other.upstream.connects_like(upstream)
         };
         gate.listener.common.find_or_add(fits, || {
             let pool = Control::pool(&gate.listener).along(gate.route());
             Shared {
-                control: Control::over(pool.only_to(server.clone()), user, patience),
+                control: Control::over(
+                    pool.only_to(server.clone()),
+                    OwnUser::Fixed(user.clone()),
+                    patience,
+                ),
                 core,
                 upstream: upstream.clone(),
                 server: server.clone(),
-                user: login.clone(),
+                user: user.clone(),
                 patience,
             }
         })

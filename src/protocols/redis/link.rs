@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::credentials::User;
 use super::settings::Settings;
 use crate::clients::redis::{Connection, NoReply};
-use crate::config::{Credentials, Upstream};
+use crate::config::{Credentials, Listener, OwnPassword, Upstream};
 use crate::gate::upstream::{self, PollError};
 use crate::wire::resp::Value;
 
@@ -38,25 +38,35 @@ impl From<NoReply> for PollError {
 
 /// The user of the gate's own connections to the servers.
 #[derive(Clone, Debug)]
-pub(super) struct OwnUser(Option<Arc<User>>, Option<Credentials<User>>);
+pub(super) enum OwnUser {
+    /// `upstream.username` and `upstream.password_file`.
+    Own(Option<String>, OwnPassword),
+    Credentials(Credentials<User>),
+    Fixed(Option<Arc<User>>),
+}
 
 impl OwnUser {
-    pub(super) fn of(settings: &Settings) -> OwnUser {
-        OwnUser(
-            settings.control_user.clone().map(Arc::new),
-            settings.credentials().cloned(),
-        )
-    }
-
-    /// The present login, also after its file has changed.
-    pub(super) fn fixed(&self) -> OwnUser {
-        OwnUser(self.current(), None)
+    pub(super) fn of(listener: &Listener, settings: &Settings) -> OwnUser {
+        match (
+            &settings.control_user,
+            &listener.own_password,
+            settings.credentials(),
+        ) {
+            (Some(user), Some(password), _) => OwnUser::Own(user.username.clone(), password.clone()),
+            (None, _, Some(credentials)) => OwnUser::Credentials(credentials.clone()),
+            (user, ..) => OwnUser::Fixed(user.clone().map(Arc::new)),
+        }
     }
 
     pub(super) fn current(&self) -> Option<Arc<User>> {
-        self.0
-            .clone()
-            .or_else(|| self.1.as_ref().map(Credentials::current))
+        match self {
+            OwnUser::Own(username, password) => Some(Arc::new(User {
+                username: username.clone(),
+                password: password.current(),
+            })),
+            OwnUser::Credentials(credentials) => Some(credentials.current()),
+            OwnUser::Fixed(user) => user.clone(),
+        }
     }
 }
 

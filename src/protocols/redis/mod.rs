@@ -179,7 +179,7 @@ impl Protocol for Redis {
     }
 
     async fn prove(gate: &Gate, cases: &[Arc<Case>]) -> Vec<Finding> {
-        proof::prove(&gate.listener.upstream, gate.route(), &gate.settings, cases).await
+        proof::prove(&gate.listener, gate.route(), &gate.settings, cases).await
     }
 
     /// An open session keeps the control connection, because a full server would refuse a new one.

@@ -9,7 +9,7 @@ use crate::base::url::Host;
 use crate::config::{
     Choice, Configured, Count, Cover, Credentials, File, Flag, Form, FormatKeys, Lint, Linted, List,
     ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, SentinelKeys, TermKeys, Text,
-    TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, fences_of, in_file, settle_after,
+    TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, fences_of, settle_after,
     warn_of_shadows, warning_about_resource,
 };
 use crate::decide::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
@@ -80,7 +80,7 @@ section! {
         /// The user of the gate's own connection, on which it asks the server about commands. If left out, the
         /// user in credentials.
         username: Optional<Text> => "gate",
-        /// The file with that user's password.
+        /// The file with that user's password. fencegate reads it again when it changes.
         password_file: Optional<File> => "/run/secrets/redis",
         /// With this key, fencegate logs in to the store itself, and drops the credentials that clients
         /// send. fencegate reads the files again when they change.
@@ -357,7 +357,7 @@ fn control_user(reader: &mut Reader, keys: &RedisUpstreamKeys) -> Option<Option<
     match (&keys.username, &keys.password_file) {
         (username, Some(path)) => Some(Some(User {
             username: username.clone(),
-            password: in_file(reader, &keys.places, "password_file", path)?,
+            password: reader.own_password(&keys.places, path)?.current(),
         })),
         (None, None) => Some(None),
         (Some(_), None) => {

@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use super::harmless::listed;
 use super::patterns::{Databases, NamePattern};
-use crate::base::Secret;
 use crate::config::{
     Alpn, Choice, Configured, Count, DatabaseUrl, Either, Flag, Form, FormatKeys, Linted, List, ListenerKeys,
-    Optional, Placed, Positive, ReadRule, Reader, TermKeys, Text, Tlv, TokenExpression, True, UpstreamKeys,
-    accept_proxy, build_rules, fences_of, in_file, warning_about_resource,
+    Optional, OwnPassword, Placed, Positive, ReadRule, Reader, TermKeys, Text, Tlv, TokenExpression, True,
+    UpstreamKeys, accept_proxy, build_rules, fences_of, warning_about_resource,
 };
 use crate::decide::rules::database::{
     DatabaseFence, DatabaseRule, DatabaseRules, LoginField, LoginSource, Naming,
@@ -171,7 +170,7 @@ scalars! {
 
 impl ServerKeys {
     /// Checks the keys `username` and `password_file` beside these, and reads the password.
-    pub(crate) fn own_password(&self, reader: &mut Reader, file: Option<&Path>) -> Option<Secret> {
+    pub(crate) fn own_password(&self, reader: &mut Reader, file: Option<&Path>) -> Option<OwnPassword> {
         let places = &self.places;
         if !places.has("username") && places.has("password_file") {
             reader.problem_at_key(places, "password_file", "needs a username too");
@@ -183,7 +182,7 @@ impl ServerKeys {
             );
             reader.problem(places.value("url"), message);
         }
-        in_file(reader, places, "password_file", file?)
+        reader.own_password(places, file?)
     }
 }
 

@@ -14,7 +14,6 @@ use tokio::task::JoinSet;
 use self::choice::{Choice, Memory, Unconfirmed, View};
 use self::sentinel::Sentinel;
 use self::server::Server;
-use super::credentials::User;
 use super::link::OwnUser;
 use super::settings::Settings;
 use crate::config::{SentinelAccess, Several, Upstream, Url};
@@ -25,7 +24,7 @@ use crate::observe::UpstreamState;
 
 /// The search for a listener's primary.
 pub(super) fn search(guide: Guide, settings: &Settings) -> Search {
-    let user = OwnUser::of(settings);
+    let user = OwnUser::of(&guide.listener, settings);
     match guide
         .listener
         .upstream
@@ -58,20 +57,18 @@ async fn follow(guide: Guide, service: Several, access: SentinelAccess, user: Ow
         tls: access.tls.clone(),
         ..upstream.clone()
     };
+    let of_sentinels = access
+        .login
+        .clone()
+        .map(|(name, password)| OwnUser::Own(name, password));
     for (at, host) in service.hosts.iter().enumerate() {
-        let sentinel = Sentinel {
-            upstream: towards_sentinels.at(host),
-            name: service.name.clone(),
-            user: access
-                .login
-                .clone()
-                .map(|(username, password)| User { username, password }),
-            fallback: None,
-        };
-        let user = user.clone();
+        let (upstream, name) = (towards_sentinels.at(host), service.name.clone());
+        let (own, of_servers) = (of_sentinels.clone(), user.clone());
         let member = move || Sentinel {
-            fallback: user.current(),
-            ..sentinel.clone()
+            upstream: upstream.clone(),
+            name: name.clone(),
+            user: own.as_ref().and_then(OwnUser::current),
+            fallback: of_servers.current(),
         };
         let answers = (at, tell_view.clone());
         tasks.spawn(keep_asking(Arc::clone(common), member, rhythm, answers));

@@ -18,12 +18,11 @@ use crate::protocols::redis::credentials::User;
 use crate::protocols::redis::link::{connect, log_in};
 use crate::wire::resp::Value;
 
-#[derive(Clone)]
 pub(super) struct Sentinel {
     pub(super) upstream: Upstream,
     /// The name by which it knows the primary.
     pub(super) name: String,
-    pub(super) user: Option<User>,
+    pub(super) user: Option<Arc<User>>,
     /// For a Sentinel that asks for a login although `user` is `None`.
     pub(super) fallback: Option<Arc<User>>,
 }

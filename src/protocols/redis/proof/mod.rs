@@ -23,20 +23,21 @@ use super::link::{OwnUser, connect, log_in};
 use super::run::{INFO, run_id};
 use super::settings::Settings;
 use crate::clients::redis::{Connection, NoReply};
-use crate::config::{Cover, Credentials, Upstream, Url};
+use crate::config::{Cover, Credentials, Listener, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof, Session};
 use crate::gate::upstream::{Lookout, PollError, Route, Visit};
 use crate::wire::resp::Value;
 
 /// Ends the sessions of these cases, and gives a finding for each.
 pub(super) async fn prove(
-    upstream: &Upstream,
+    listener: &Listener,
     route: Option<&Arc<Route>>,
     settings: &Settings,
     cases: &[Arc<Case>],
 ) -> Vec<Finding> {
     let deadline = Instant::now() + CHECK_MAX;
-    let (logins, cover) = (logins(upstream, settings), settings.cover());
+    let upstream = &listener.upstream;
+    let (logins, cover) = (logins(listener, settings), settings.cover());
     let present = route.and_then(|route| route.server());
     let mut findings = vec![unprovable("this version can't read the session's record"); cases.len()];
     let mut servers = by_server(upstream, cases);
@@ -92,17 +93,17 @@ async fn findings_at(
 
 /// Tries the rights for proof at the server of this session, on an id that no client has.
 pub(super) async fn try_rights(
-    upstream: &Upstream,
+    listener: &Listener,
     route: Option<&Arc<Route>>,
     settings: &Settings,
     mut session: SessionId,
 ) -> Option<Finding> {
     session.id = i64::MAX;
     let case = Case::unregistered(Session {
-        upstream: upstream.to_string(),
+        upstream: listener.upstream.to_string(),
         identity: Some(session.text()),
     });
-    prove(upstream, route, settings, &[case]).await.pop()
+    prove(listener, route, settings, &[case]).await.pop()
 }
 
 /// The sessions of each server, with their places among the cases.
@@ -126,13 +127,13 @@ fn by_server(upstream: &Upstream, cases: &[Arc<Case>]) -> Vec<(Url, Vec<(usize, 
 }
 
 /// The gate's own users, and then those of waiting clients.
-fn logins(upstream: &Upstream, settings: &Settings) -> Vec<Login> {
-    let mut logins = vec![OwnUser::of(settings).current()];
+fn logins(listener: &Listener, settings: &Settings) -> Vec<Login> {
+    let mut logins = vec![OwnUser::of(listener, settings).current()];
     let shared = settings.credentials().map(Credentials::current);
     for login in shared
         .map(Some)
         .into_iter()
-        .chain(client_logins::available(&upstream.url))
+        .chain(client_logins::available(&listener.upstream.url))
     {
         if logins.len() < LOGINS_MAX && !logins.contains(&login) {
             logins.push(login);

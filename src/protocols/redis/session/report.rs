@@ -115,7 +115,7 @@ async fn try_proof(relay: &mut Relay<'_>, record: &mut Record) -> Result<Proof, 
         Err(why) => return Ok(Proof::Fails(why.into())),
     };
     let _shared = share_login(relay);
-    let trying = try_rights(&gate.listener.upstream, gate.route(), &gate.settings, own);
+    let trying = try_rights(&gate.listener, gate.route(), &gate.settings, own);
     let works = "the gate knows who the job's connection is, and may send CLIENT KILL";
     Ok(proof_of(relay.meanwhile(trying).await?, works, ""))
 }

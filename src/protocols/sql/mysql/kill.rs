@@ -14,9 +14,8 @@ use parking_lot::Mutex;
 use super::Mysql;
 use super::own::Own;
 use super::packets::Packets;
-use crate::base::Secret;
 use crate::clients::mysql;
-use crate::config::{Target, Url};
+use crate::config::{OwnPassword, Target, Url};
 use crate::gate::upstream::Conn;
 use crate::observe::paced;
 use crate::protocols::sql::proof::SessionQueries;
@@ -170,12 +169,12 @@ pub async fn kill_overtaken(at: &ServerRun, server: &mut Conn, login: &LoginPack
 #[derive(Clone, Debug)]
 pub struct Killer {
     user: String,
-    password: Option<Secret>,
+    password: Option<OwnPassword>,
     tls: Option<SslOpts>,
 }
 
 impl Killer {
-    pub(super) fn new(user: String, password: Option<Secret>, server: &ServerKeys) -> Killer {
+    pub(super) fn new(user: String, password: Option<OwnPassword>, server: &ServerKeys) -> Killer {
         let tls = server.shared.tls.clone().map(|keys| {
             let pair = keys.cert_file.zip(keys.key_file);
             mysql::tls(keys.ca_file, pair, keys.server_name)
@@ -196,7 +195,11 @@ impl Killer {
     pub(super) fn options(&self, server: &Url) -> OptsBuilder {
         let options = OptsBuilder::default()
             .user(Some(&self.user))
-            .pass(self.password.as_ref().map(Secret::reveal))
+            .pass(
+                self.password
+                    .as_ref()
+                    .map(|password| password.current().reveal().to_owned()),
+            )
             .prefer_socket(false)
             .ssl_opts(self.tls.clone());
         match &server.target {

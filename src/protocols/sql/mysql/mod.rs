@@ -38,7 +38,7 @@ use crate::wire::mysql::{
 /// A session with a MySQL server.
 #[derive(Debug)]
 pub struct Mysql {
-    /// The first login. Its capabilities hold for the whole session.
+    /// The capabilities of the first login. They hold for the whole session.
     login: LoginPacket,
     at_server: ServerSession,
     names: SessionNames,
@@ -69,7 +69,7 @@ section! {
         /// a server takes writes. If left out, fencegate uses the connection of the new holder, which can do that
         /// only for the same user.
         username: Optional<Text> => "gate",
-        /// The file with that user's password.
+        /// The file with that user's password. fencegate reads it again when it changes.
         password_file: Optional<File> => "/run/secrets/mysql",
     }
 }
@@ -238,7 +238,7 @@ impl Mysql {
             commands: MysqlCommands::new(&login),
             variables: ServerVariables::default(),
             owes_begin: false,
-            login,
+            login: login.into_terms(),
             at_server,
         }
     }

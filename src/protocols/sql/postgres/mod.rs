@@ -18,8 +18,10 @@ use self::proof::Borrowed;
 use self::set::SessionSettings;
 use self::transaction::Pooled;
 use self::upstream_keys::PostgresUpstreamKeys;
-use crate::base::{Reason, Secret};
-use crate::config::{Configured, Cover, File, Flag, List, ListenerKeys, Optional, Reader, Text, Upstream};
+use crate::base::Reason;
+use crate::config::{
+    Configured, Cover, File, Flag, List, ListenerKeys, Optional, OwnPassword, Reader, Text, Upstream,
+};
 use crate::decide::proof::{Case, Finding};
 use crate::gate::Gate;
 use crate::gate::upstream::{Conn, Guide, Search};
@@ -65,7 +67,7 @@ section! {
         /// needs pg_read_all_stats and pg_signal_backend. If left out, fencegate uses the connection of the new
         /// holder, which can end only sessions of the same user.
         username: Optional<Text> => "gate",
-        /// The file with that user's password.
+        /// The file with that user's password. fencegate reads it again when it changes.
         password_file: Optional<File> => "/run/secrets/postgres",
     }
 }
@@ -75,7 +77,7 @@ section! {
 pub struct PostgresServer {
     keys: ServerKeys,
     username: Option<String>,
-    password: Option<Secret>,
+    password: Option<OwnPassword>,
     proof_covers: Vec<String>,
     require_password: bool,
 }

@@ -3,19 +3,22 @@
 use tokio_postgres::config::ChannelBinding;
 use tokio_postgres::{Config, Error, SimpleQueryMessage, SimpleQueryRow};
 
-use crate::base::Secret;
 use crate::clients::postgres::{self, Connection, has_class, text_of};
-use crate::config::Upstream;
+use crate::config::{OwnPassword, Upstream};
 use crate::gate::upstream::{self, Guide, Member, PollError, Role, Search, Timeline, search_writable};
 use crate::protocols::sql::End;
 use crate::protocols::sql::proof::{SqlConnection, Unanswered};
 
 /// The search for a listener's primary.
-pub(super) fn search(guide: Guide, user: &str, password: Option<&Secret>) -> Search {
-    let login = login(&guide.listener.upstream, user, password);
+pub(super) fn search(guide: Guide, user: &str, password: Option<&OwnPassword>) -> Search {
+    let (all, user, password) = (
+        guide.listener.upstream.clone(),
+        user.to_owned(),
+        password.cloned(),
+    );
     search_writable(guide, move |upstream| Server {
         upstream,
-        login: login.clone(),
+        login: login(&all, &user, password.as_ref()),
     })
 }
 
@@ -24,7 +27,7 @@ pub(super) async fn open(upstream: Upstream, login: Config) -> Result<impl SqlCo
     Server { upstream, login }.open().await
 }
 
-pub(super) fn login(upstream: &Upstream, user: &str, password: Option<&Secret>) -> Config {
+pub(super) fn login(upstream: &Upstream, user: &str, password: Option<&OwnPassword>) -> Config {
     let database = upstream.url.several().map(|several| several.name);
     let mut login = Config::new();
     login
@@ -39,7 +42,7 @@ pub(super) fn login(upstream: &Upstream, user: &str, password: Option<&Secret>) 
         // Binding fails behind a proxy that ends TLS.
         .channel_binding(ChannelBinding::Disable);
     if let Some(password) = password {
-        login.password(password.reveal());
+        login.password(password.current().reveal());
     }
     login
 }

@@ -1,0 +1,63 @@
+//! The password of the gate's own user at a store. Its open connections hide a changed password until the next login,
+//! which may be in the middle of a failover. So the file is read again when it changes.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use super::reader::{Places, Reader};
+use super::secret::in_file;
+use super::secret_text::line_in;
+use crate::base::Secret;
+use crate::net::{FromFiles, Watched};
+
+/// Its clones follow the same file.
+#[derive(Clone, Debug)]
+pub(crate) enum OwnPassword {
+    Watched(Arc<FromFiles<Secret>>),
+    /// From a pipe, which can't be read a second time.
+    Fixed(Secret),
+}
+
+impl OwnPassword {
+    /// Reads the file that a key names. `None` means that a problem was reported.
+    pub(super) fn read(
+        reader: &mut Reader,
+        places: &Places,
+        key: &'static str,
+        path: &Path,
+    ) -> Option<OwnPassword> {
+        let first = in_file(reader, places, key, path)?;
+        let watch = || {
+            FromFiles::new([(key, Some(path.into()))], move |files| {
+                Ok((line_in(files, key)?, None))
+            })
+        };
+        Some(match path.is_file().then(watch) {
+            Some(Ok(file)) => OwnPassword::Watched(Arc::new(file.only_when_steady())),
+            Some(Err(_)) | None => OwnPassword::Fixed(first),
+        })
+    }
+
+    pub(crate) fn current(&self) -> Secret {
+        match self {
+            OwnPassword::Watched(file) => Secret::clone(&file.get()),
+            OwnPassword::Fixed(secret) => secret.clone(),
+        }
+    }
+
+    /// The file, for the task that reads it again.
+    pub(crate) fn watched(&self) -> Option<Arc<dyn Watched>> {
+        match self {
+            OwnPassword::Watched(file) => Some(Arc::clone(file) as _),
+            OwnPassword::Fixed(_) => None,
+        }
+    }
+}
+
+impl Reader {
+    /// Reads `upstream.password_file`, and gives it to the listener that is being read.
+    pub(crate) fn own_password(&mut self, upstream: &Places, path: &Path) -> Option<OwnPassword> {
+        self.own_password = OwnPassword::read(self, upstream, "password_file", path);
+        self.own_password.clone()
+    }
+}
