@@ -4,8 +4,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use super::reader::{Places, Reader};
-use super::secret::in_file;
 use super::secret_text::line_in;
 use crate::base::Secret;
 use crate::net::{FromFiles, Watched};
@@ -19,23 +17,17 @@ pub(crate) enum OwnPassword {
 }
 
 impl OwnPassword {
-    /// Reads the file that a key names. `None` means that a problem was reported.
-    pub(super) fn read(
-        reader: &mut Reader,
-        places: &Places,
-        key: &'static str,
-        path: &Path,
-    ) -> Option<OwnPassword> {
-        let first = in_file(reader, places, key, path)?;
+    /// `first` is what the file under this key has held at its first reading.
+    pub(super) fn following(key: &'static str, path: &Path, first: Secret) -> OwnPassword {
         let watch = || {
             FromFiles::new([(key, Some(path.into()))], move |files| {
                 Ok((line_in(files, key)?, None))
             })
         };
-        Some(match path.is_file().then(watch) {
+        match path.is_file().then(watch) {
             Some(Ok(file)) => OwnPassword::Watched(Arc::new(file.only_when_steady())),
             Some(Err(_)) | None => OwnPassword::Fixed(first),
-        })
+        }
     }
 
     pub(crate) fn current(&self) -> Secret {
@@ -51,13 +43,5 @@ impl OwnPassword {
             OwnPassword::Watched(file) => Some(Arc::clone(file) as _),
             OwnPassword::Fixed(_) => None,
         }
-    }
-}
-
-impl Reader {
-    /// Reads `upstream.password_file`, and gives it to the listener that is being read.
-    pub(crate) fn own_password(&mut self, upstream: &Places, path: &Path) -> Option<OwnPassword> {
-        self.own_password = OwnPassword::read(self, upstream, "password_file", path);
-        self.own_password.clone()
     }
 }

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::Read;
 use std::path::Path;
 
+use super::own_password::OwnPassword;
 use super::reader::{Places, Reader};
 use super::secret_text::{of_file, password};
 use super::shape::Form;
@@ -46,6 +47,28 @@ pub fn in_file(reader: &mut Reader, places: &Places, name: &str, path: &Path) ->
         reader.warn_at_value(places, name, Some(message));
     }
     Some(secret)
+}
+
+/// The same for a password of the gate's own user.
+pub(super) fn own_password_in(
+    reader: &mut Reader,
+    places: &Places,
+    name: &'static str,
+    path: &Path,
+) -> Option<OwnPassword> {
+    Some(OwnPassword::following(
+        name,
+        path,
+        in_file(reader, places, name, path)?,
+    ))
+}
+
+impl Reader {
+    /// Reads `upstream.password_file`, and gives it to the listener that is being read.
+    pub(crate) fn own_password(&mut self, upstream: &Places, path: &Path) -> Option<OwnPassword> {
+        self.own_password = own_password_in(self, upstream, "password_file", path);
+        self.own_password.clone()
+    }
 }
 
 /// Reads the password of another service: one line, which may have spaces and accents.

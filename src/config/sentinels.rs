@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::kinds::{Either, Optional};
 use super::own_password::OwnPassword;
 use super::reader::Reader;
+use super::secret::own_password_in;
 use super::tls::ClientTlsKeys;
 use super::url::Url;
 use super::values::{File, Flag, Text};
@@ -50,7 +51,7 @@ impl SentinelKeys {
         let login = match (&self.sentinel_username, &self.sentinel_password_file) {
             (username, Some(path)) => Some((
                 username.clone(),
-                OwnPassword::read(reader, places, "sentinel_password_file", path)?,
+                own_password_in(reader, places, "sentinel_password_file", path)?,
             )),
             (None, None) => None,
             (Some(_), None) => {
