@@ -4,11 +4,17 @@ import org.apache.curator.framework.recipes.locks.InterProcessMutex;
 
 record Orders(CuratorFramework zookeeper, HikariDataSource pool) {
     void pay(long order, long amount) throws Exception {
-        var lock = new InterProcessMutex(zookeeper, "/order/" + order) { String node() { return getLockPath(); } };
+        var lock = new InterProcessMutex(zookeeper, "/order/" + order) {
+            String node() {
+                return getLockPath();
+            }
+        };
         lock.acquire();
         try {
             var node = zookeeper.checkExists().forPath(lock.node());
-            if (node == null) throw new IllegalStateException("NOTHELD the session has expired");
+            if (node == null) {
+                throw new IllegalStateException("NOTHELD the session has expired");
+            }
             write(order, amount, node.getCzxid());
         } finally {
             lock.release();

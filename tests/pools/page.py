@@ -21,7 +21,7 @@ POINTS = {
     "with-pg.mjs": SQL,
     "with-mysql2.mjs": SQL,
     "with-ioredis.mjs": {"read": '"GET"'},
-    "Orders.java": {"locked": "checkExists", "numbered": "node == null", **SQL},
+    "Orders.java": {"locked": "checkExists", "numbered": r"node == null.*\n.*\n", **SQL},
     "orders.go": {"locked": r"draw\.Run", "numbered": r"draw\.Run", "read": r"SQL\.Read.*\n.*\n", "written": r"SQL\.Write.*\n.*\n"},
 }
 CALLS = {".py": 'reach("{}", locals())', ".mjs": 'await reach("{}");', ".java": 'Workers.reach("{}");', ".go": 'Reach(ctx, "{}")'}
