@@ -4,6 +4,7 @@
 //! reads again.
 
 use std::any::Any;
+use std::panic::RefUnwindSafe;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
@@ -11,6 +12,9 @@ use parking_lot::Mutex;
 /// Each value lasts for as long as some listener has it.
 #[derive(Debug, Default)]
 pub(crate) struct Common(Mutex<Vec<Weak<dyn Any + Send + Sync>>>);
+
+// The public `Reader` holds this type, and was released with this trait. A panic leaves no half entry.
+impl RefUnwindSafe for Common {}
 
 impl Common {
     /// The value that `fits`, or else a new one.

@@ -1,6 +1,7 @@
 //! The password of the gate's own user at a store. Its open connections hide a changed password until the next login,
 //! which may be in the middle of a failover. So the file is read again when it changes.
 
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -15,6 +16,10 @@ pub(crate) enum OwnPassword {
     /// From a pipe, which can't be read a second time.
     Fixed(Secret),
 }
+
+// Public types hold this one, and were released with these traits. A password is only ever replaced as a whole.
+impl UnwindSafe for OwnPassword {}
+impl RefUnwindSafe for OwnPassword {}
 
 impl OwnPassword {
     /// `first` is what the file under this key has held at its first reading.
