@@ -75,8 +75,9 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     /// The connections of a pool have the same login between their transactions.
-    pub(in crate::protocols::sql) fn share_login(&mut self) {
+    pub(in crate::protocols::sql) fn share_login(&mut self) -> &Arc<Login> {
         self.serving.core.login.share(&mut self.login);
+        &self.login
     }
 
     /// A newer holder doesn't concern the session any more.

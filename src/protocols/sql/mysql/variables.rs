@@ -76,11 +76,15 @@ impl ServerVariables {
                 known.is_changing |= known.value != value;
                 known.value = value;
             }
-            None => self.0.push(Variable {
-                name: name.to_vec(),
-                value,
-                is_changing: false,
-            }),
+            None => {
+                // A session has one or two, and keeps them while it is idle.
+                self.0.reserve_exact(1);
+                self.0.push(Variable {
+                    name: name.to_vec(),
+                    value,
+                    is_changing: false,
+                });
+            }
         }
     }
 }

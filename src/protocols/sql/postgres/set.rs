@@ -3,7 +3,7 @@
 //!
 //! The gate reads a `SET` before the server does. It doesn't take the value back if the query then fails.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
 use regex::bytes::Regex;
 
@@ -24,16 +24,16 @@ use crate::wire::steps::Listed;
 pub struct SessionSettings {
     names: SessionNames,
     statements: PostgresStatements,
-    /// The settings of the login, to which `RESET` returns.
-    defaults: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The first login, to whose settings `RESET` returns.
+    defaults: Arc<Login>,
 }
 
 impl SessionSettings {
-    pub fn new(holder: &Holder<'_, Postgres>) -> SessionSettings {
+    pub fn new(holder: &mut Holder<'_, Postgres>) -> SessionSettings {
         SessionSettings {
             names: SessionNames::new(holder, RESERVED),
             statements: PostgresStatements::default(),
-            defaults: holder.login().settings.clone(),
+            defaults: Arc::clone(holder.share_login()),
         }
     }
 
@@ -175,6 +175,7 @@ impl SessionSettings {
         let (values, renewed) = match &set.value {
             Value::Default => (
                 self.defaults
+                    .settings
                     .iter()
                     .filter(|(name, _)| is_same(name))
                     .cloned()
@@ -225,7 +226,13 @@ impl SessionSettings {
     ) -> Result<bool, Refusal> {
         let is_same = |(name, _): &(Vec<u8>, _)| Label::under(rule, name) == Some(label);
         let values = match (&set.value, label) {
-            (Value::Default, _) => self.defaults.iter().filter(|old| is_same(old)).cloned().collect(),
+            (Value::Default, _) => self
+                .defaults
+                .settings
+                .iter()
+                .filter(|old| is_same(old))
+                .cloned()
+                .collect(),
             (Value::Text(text), _) => vec![(set.name.clone(), text.clone())],
             (Value::Unknown, Label::Holder) => Vec::new(),
             (Value::Unknown, Label::Lock) => return Err(unreadable(set, "jobs/nightly")),

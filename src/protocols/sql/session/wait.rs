@@ -6,6 +6,7 @@ use std::time::Instant;
 use super::closing::Waiting;
 use super::{EARLY_RELEASES, RELEASE_EVERY, Session};
 use crate::base::Reason;
+use crate::net::Alarm;
 use crate::observe::CutReason;
 use crate::protocols::sql::Dialect;
 use crate::protocols::sql::link::End;
@@ -75,6 +76,7 @@ impl<D: Dialect> Session<'_, D> {
         self.link.server.inbox.release();
         self.outbox.release();
         self.holder.share_login();
+        self.alarm = Alarm::default();
     }
 
     /// When the stop ends the session, if nothing moves until then.
