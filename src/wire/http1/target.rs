@@ -58,8 +58,8 @@ pub(super) fn read_host(value: &[u8]) -> Result<&str, &'static str> {
             (address.parse::<std::net::Ipv6Addr>().is_ok(), port)
         }
         None => {
-            let (name, port) = text.split_at(text.find(':').unwrap_or(text.len()));
-            (!name.is_empty() && name.bytes().all(is_name_byte), port)
+            let name_len = value.iter().take_while(|byte| is_name_byte(**byte)).count();
+            (name_len > 0, &text[name_len..])
         }
     };
     match name_is_fine && is_port(port) {

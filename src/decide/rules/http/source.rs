@@ -63,7 +63,10 @@ impl TokenSource {
     #[must_use]
     pub fn reads_header(&self, name: &str) -> bool {
         match &self.carrier {
-            Carrier::Header(names) => names.iter().any(|known| known.eq_ignore_ascii_case(name)),
+            // Most clients spell it as the rule does, and that comparison is much quicker.
+            Carrier::Header(names) => names
+                .iter()
+                .any(|known| **known == *name || known.eq_ignore_ascii_case(name)),
             Carrier::Cookie(_) => name.eq_ignore_ascii_case("cookie"),
             Carrier::Query(_) => false,
         }
