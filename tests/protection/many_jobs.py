@@ -42,7 +42,8 @@ def postgres():
         said = sh(GATE, f"fencegate init {'--add' * bool(k)} --name job{k} postgres://job{k}@store/db{k}")
     assert "refuses these databases: db0, db1, db2, db3, db4, db5, db6, db7 and 2 more." in said, said
     assert FILE.read_text().count("action: deny") == len(JOBS) - 1, FILE.read_text()
-    assert "warning" not in sh(GATE, "fencegate check -c fence.yaml 2>&1 | grep -i rule || true")
+    said = sh(GATE, "fencegate check -c fence.yaml 2>&1")
+    assert "closed" not in said and "match" not in said, said
 
     login = ", username: gate, password_file: password }"
     text, count = re.subn(r'(upstream: \{ url: "[^"]*"[^\n]*) \}', rf"\1{login}", FILE.read_text())
