@@ -182,7 +182,7 @@ impl Protocol for Redis {
         proof::prove(&gate.listener, gate.route(), &gate.settings, cases).await
     }
 
-    /// An open session keeps the control connection, because a full server would refuse a new one.
+    /// The control connection stays open while the listener has a session, because a full server would refuse a new one.
     fn sweep(core: &Core) {
         if core.pool.is_unused() {
             core.controls.sweep();

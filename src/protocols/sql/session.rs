@@ -57,7 +57,7 @@ pub struct Session<'k, D: Dialect> {
     reader: SlowReader,
     /// When the session next gives its empty buffers back.
     release_at: Instant,
-    /// So many more times it gives them back as soon as it is at rest.
+    /// How many more times the session gives them back as soon as it is at rest, without waiting for `release_at`.
     early_releases: u8,
     closing: Closing,
     alarm: Alarm,
@@ -455,5 +455,5 @@ fn grow_after(read: usize, buffer: &mut Buf) {
 
 /// A session gives its empty buffers back so often. To know whether it is quiet, each message would need the clock.
 const RELEASE_EVERY: Duration = Duration::from_secs(1);
-/// A session that is mostly idle keeps no buffers at all, so a burst of logins or health checks shares a few.
+/// A session that is mostly idle keeps no buffers at all, so many logins or health checks need only a few buffers.
 const EARLY_RELEASES: u8 = 16;

@@ -192,7 +192,7 @@ impl Reach {
     }
 }
 
-/// The file has all the names.
+/// Names a few of the databases for a note. The rule in the file has all of them.
 fn first_of(databases: &[String]) -> String {
     match databases.split_at_checked(NAMED_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
