@@ -293,7 +293,7 @@ fn the_file_shrinks_when_its_marks_have_gone() {
     let (_stub, mut gate) = start(FILE, RULE);
     let long = "x".repeat(7_000);
     let mut connection = Conn::open(gate.port);
-    for n in 0..400 {
+    for n in 0..600 {
         connection
             .send(put(&format!("/{n}{long}/x"), 34).bytes())
             .reply()
