@@ -82,6 +82,10 @@ impl PreparedTexts {
         }
     }
 
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub fn get(&self, name: &[u8]) -> Option<&[u8]> {
         self.0
             .iter()

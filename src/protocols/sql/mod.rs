@@ -136,6 +136,10 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
         session.run()
     }
 
+    /// Frees what a waiting session doesn't need.
+    #[doc(hidden)]
+    fn release_memory(&mut self) {}
+
     /// Looks at the client's next `len` bytes before they go to the server. `is_fenced` says that the session has
     /// a flight under its present tokens. Only without one, the tokens may change.
     ///
@@ -188,6 +192,7 @@ pub struct Core {
     spare: Pool,
     names: Latest<Names>,
     login: Latest<Arc<Login>>,
+    why_no_identity: Latest<Arc<str>>,
     /// The log has said why a session has no identity.
     has_told_no_proof: AtomicBool,
     /// The log has said that work can outlive a session.
@@ -226,6 +231,7 @@ impl<D: Dialect> Protocol for Database<D> {
             spare: gate.pool().without_tls().into_spare(),
             names: Latest::default(),
             login: Latest::default(),
+            why_no_identity: Latest::default(),
             has_told_no_proof: AtomicBool::new(false),
             has_told_gap: AtomicBool::new(false),
         }

@@ -166,6 +166,15 @@ impl PostgresMessages {
         self.unconfirmed.len() >= UNCONFIRMED_MAX
     }
 
+    /// Whether a new value would read the next messages in the same way.
+    pub fn is_empty(&self) -> bool {
+        self.prepared.is_empty()
+            && self.unconfirmed.is_empty()
+            && self.texts.is_empty()
+            && self.portal.is_none()
+            && !self.is_scanning
+    }
+
     /// The gate has ended the transaction, and with it all portals.
     pub fn forget_portal(&mut self) {
         self.portal = None;
@@ -409,3 +418,26 @@ const UNCONFIRMED_MAX: usize = 10_000;
 const TOO_MANY: Malformed = Malformed(
     "the session has more than 2000 prepared statements that set settings; send them without preparing",
 );
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::postgres::message;
+
+    fn after(bytes: &[u8]) -> PostgresMessages {
+        let (mut messages, conversation) = (PostgresMessages::default(), PostgresConversation::default());
+        let known = (&Names::default(), &Listed::default());
+        let read = messages.read(bytes, &conversation, known).unwrap().unwrap();
+        messages.note_sent(bytes, &read);
+        messages
+    }
+
+    #[test]
+    fn only_whole_plain_queries_leave_nothing_to_remember() {
+        assert!(after(&message(b'Q', b"UPDATE a SET b = 1\0")).is_empty());
+        assert!(!after(&message(b'P', b"a\0SET LOCAL fencegate.token = 1\0\0\0")).is_empty());
+        assert!(!after(&message(b'P', b"\0UPDATE a SET b = 1\0\0\0")).is_empty());
+        let long = message(b'Q', &b"SELECT 1; ".repeat(WHOLE_MAX));
+        assert!(!after(&long[..WHOLE_MAX]).is_empty());
+    }
+}

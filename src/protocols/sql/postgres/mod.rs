@@ -40,7 +40,7 @@ pub struct Postgres {
     cancel_key: Option<CancelKey>,
     /// `None` if the gate can't read the session, or with `scope: transaction`.
     settings: Option<Box<SessionSettings>>,
-    /// Only with `scope: transaction`, from the first message on.
+    /// Only with `scope: transaction`. An idle session has it only if it has prepared something.
     pooled: Option<Box<Pooled>>,
 }
 
@@ -179,6 +179,10 @@ impl Dialect for Postgres {
 
     async fn relay(session: &mut Session<'_, Self>) -> End {
         sql::transaction::relay(session).await
+    }
+
+    fn release_memory(&mut self) {
+        self.pooled.take_if(|pooled| pooled.is_empty());
     }
 
     fn screen(

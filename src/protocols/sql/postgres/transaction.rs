@@ -29,6 +29,12 @@ pub struct Pooled {
     is_skipping: bool,
 }
 
+impl Pooled {
+    pub(super) fn is_empty(&self) -> bool {
+        self.messages.is_empty() && !self.is_skipping
+    }
+}
+
 impl Postgres {
     fn pooled(&mut self) -> &mut Pooled {
         self.pooled.get_or_insert_default()

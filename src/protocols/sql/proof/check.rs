@@ -75,7 +75,11 @@ pub(super) async fn identify<D: SessionQueries>(
         };
         conn.tidy().await.map(|()| own)
     };
-    holder.proof_state.own = Some(holder.in_time(asking).await?);
+    let mut own = holder.in_time(asking).await?;
+    if let Err(why) = &mut own {
+        holder.parts().0.why_no_identity.share(why);
+    }
+    holder.proof_state.own = Some(own);
     Ok(())
 }
 

@@ -76,6 +76,7 @@ impl<D: Dialect> Session<'_, D> {
         self.link.server.inbox.release();
         self.outbox.release();
         self.holder.share_login();
+        self.dialect.release_memory();
         self.alarm = Alarm::default();
     }
 

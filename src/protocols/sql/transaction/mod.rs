@@ -313,20 +313,7 @@ impl<C: Conversation> Transactions<C> {
             }
             Move::Fenced { works } => {
                 if !session.is_fenced() {
-                    let flight = match is_bound {
-                        true => {
-                            session
-                                .holder
-                                .admit_as(&session.link.client.stream, false)
-                                .await?
-                        }
-                        false => {
-                            let admitted = Box::pin(D::admit(session, &self.transaction)).await;
-                            admitted.map_err(|end| self.name_statement(session, end, len))?
-                        }
-                    };
-                    session.holder.record(&flight, &mut session.record).await?;
-                    session.begin_flight(flight, false);
+                    Box::pin(self.admit(session, len)).await?;
                 }
                 self.transaction.bind(works);
             }
@@ -339,6 +326,24 @@ impl<C: Conversation> Transactions<C> {
         }
         session.queue(len);
         Ok(true)
+    }
+
+    /// Begins a fenced flight for the client's next `len` bytes.
+    async fn admit<D: Transactional<Conversation = C>>(
+        &mut self,
+        session: &mut Session<'_, D>,
+        len: usize,
+    ) -> Result<(), End> {
+        let flight = if self.transaction.is_bound() {
+            let client = &session.link.client.stream;
+            session.holder.admit_as(client, false).await?
+        } else {
+            let admitted = D::admit(session, &self.transaction).await;
+            admitted.map_err(|end| self.name_statement(session, end, len))?
+        };
+        session.holder.record(&flight, &mut session.record).await?;
+        session.begin_flight(flight, false);
+        Ok(())
     }
 
     /// False if the message for [`Dialect::handle`] has to wait.
