@@ -63,10 +63,7 @@ impl TokenSource {
     #[must_use]
     pub fn reads_header(&self, name: &str) -> bool {
         match &self.carrier {
-            // Most clients spell it as the rule does, and that comparison is much quicker.
-            Carrier::Header(names) => names
-                .iter()
-                .any(|known| **known == *name || known.eq_ignore_ascii_case(name)),
+            Carrier::Header(names) => names.iter().any(|known| is_same_name(known, name)),
             Carrier::Cookie(_) => name.eq_ignore_ascii_case("cookie"),
             Carrier::Query(_) => false,
         }
@@ -95,4 +92,26 @@ fn cookies<'a>(fields: &'a [Header<'a>], name: &str) -> impl Iterator<Item = &'a
             let at = cookie.iter().position(|b| *b == b'=')?;
             (cookie[..at].trim_ascii() == name.as_bytes()).then(|| &cookie[at + 1..])
         })
+}
+
+/// As `eq_ignore_ascii_case`, but quicker where most letters have the same case.
+#[inline]
+fn is_same_name(known: &str, name: &str) -> bool {
+    let is_same = |(a, b): (u8, u8)| a == b || a ^ b == b'a' ^ b'A' && a.is_ascii_alphabetic();
+    known.len() == name.len() && known.bytes().zip(name.bytes()).all(is_same)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_same_name;
+
+    #[test]
+    fn names_are_compared_like_the_standard_library_does() {
+        let texts: Vec<_> = ('\0'..='\u{ff}').map(|letter| format!("x{letter}")).collect();
+        for known in &texts {
+            for name in texts.iter().map(String::as_str).chain(["", "x", "xaa"]) {
+                assert_eq!(is_same_name(known, name), known.eq_ignore_ascii_case(name));
+            }
+        }
+    }
 }
