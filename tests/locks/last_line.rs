@@ -15,14 +15,18 @@ fn a_paused_holder_in_etcd_names_its_successor() {
 
 #[test]
 fn a_paused_holder_in_a_database_names_its_successor() {
-    let server = Service::postgres();
+    // SCRAM needs much processor time without optimisation, and `hold` has only a second for the login.
+    let folder = tempfile::tempdir().unwrap();
+    let without_passwords = folder.path().join("pg_hba.conf");
+    std::fs::write(&without_passwords, "host all all 127.0.0.1/32 trust\n").unwrap();
+    let server = Service::postgres_with(&[], &[without_passwords]);
     assert_successor_is_named(&format!("postgres://me:{PASSWORD}@127.0.0.1:{}/app", server.port));
 }
 
 /// `hold` waits only a second for the other holder's token. On a busy machine, a login to a database can take longer.
 fn assert_successor_is_named(lock: &str) {
     let mut lines = Vec::new();
-    for _ in 0..4 {
+    for _ in 0..8 {
         match take_over(lock) {
             Ok(()) => return,
             Err(said) => lines.push(said),
