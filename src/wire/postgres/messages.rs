@@ -166,7 +166,7 @@ impl PostgresMessages {
         self.unconfirmed.len() >= UNCONFIRMED_MAX
     }
 
-    /// Whether a new value would read the next messages in the same way.
+    /// Whether the session has no prepared statement, no portal and no unfinished text.
     pub fn is_empty(&self) -> bool {
         self.prepared.is_empty()
             && self.unconfirmed.is_empty()
