@@ -75,16 +75,22 @@ pub struct LoginPacket {
     pub database: Vec<u8>,
     /// The connection attributes.
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    capabilities: u32,
-    /// The largest packet, the character set, and MariaDB's capabilities.
-    fixed: Vec<u8>,
+    terms: LoginTerms,
     /// The proof of the password, with its length.
     proof: Vec<u8>,
     plugin: Vec<u8>,
     /// The character set of a `COM_CHANGE_USER`; `None` in the first login.
     changed_charset: Option<Vec<u8>>,
+}
+
+/// The part of the first login that holds for the whole session.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct LoginTerms {
+    capabilities: u32,
+    /// The largest packet, the character set, and MariaDB's capabilities.
+    fixed: [u8; TLS_REQUEST - 4],
     /// That of the greeting.
-    nonce: Vec<u8>,
+    nonce: Box<[u8]>,
 }
 
 impl LoginPacket {
@@ -116,19 +122,22 @@ impl LoginPacket {
         }
         // Some clients name these also if the server lacks them, and then don't use them.
         let capabilities = wanted & (greeting.capabilities | !(DEPRECATE_EOF | QUERY_ATTRIBUTES));
-        let mut login = LoginPacket {
-            capabilities,
-            fixed: rest.take(TLS_REQUEST - 4)?.to_vec(),
+        let mut fixed = [0; TLS_REQUEST - 4];
+        fixed.copy_from_slice(rest.take(TLS_REQUEST - 4)?);
+        keep_known_of_mariadb(&mut fixed[24..]);
+        Ok(LoginPacket {
+            terms: LoginTerms {
+                capabilities,
+                fixed,
+                nonce: greeting.nonce.as_slice().into(),
+            },
             user: rest.terminated()?.to_vec(),
             proof: proof(&mut rest, capabilities & LONG_PROOF != 0)?,
             database: optional_text(&mut rest, capabilities & WITH_DATABASE != 0)?,
             plugin: optional_text(&mut rest, capabilities & PLUGIN != 0)?,
             attributes: attributes(&mut rest, capabilities & ATTRIBUTES != 0)?,
             changed_charset: None,
-            nonce: greeting.nonce.clone(),
-        };
-        keep_known_of_mariadb(&mut login.fixed[24..]);
-        Ok(login)
+        })
     }
 
     /// Reads the payload of a `COM_CHANGE_USER` in the session that this login has begun.
@@ -136,31 +145,15 @@ impl LoginPacket {
     /// # Errors
     /// It is malformed.
     pub fn parse_change(&self, payload: &[u8]) -> Result<LoginPacket, Malformed> {
-        let mut rest = Payload(payload);
-        let _command = rest.take(1)?;
-        Ok(LoginPacket {
-            capabilities: self.capabilities,
-            fixed: self.fixed.clone(),
-            nonce: self.nonce.clone(),
-            user: rest.terminated()?.to_vec(),
-            proof: proof(&mut rest, false)?,
-            database: rest.terminated()?.to_vec(),
-            changed_charset: Some(rest.take(2).unwrap_or(&[self.fixed[4], 0]).to_vec()),
-            plugin: optional_text(&mut rest, self.capabilities & PLUGIN != 0)?,
-            attributes: attributes(&mut rest, self.capabilities & ATTRIBUTES != 0)?,
-        })
+        self.terms.parse_change(payload)
     }
 
-    /// Only what the later commands of its session need.
-    pub(crate) fn into_terms(self) -> LoginPacket {
-        LoginPacket {
-            user: Vec::new(),
-            database: Vec::new(),
-            attributes: Vec::new(),
-            proof: Vec::new(),
-            plugin: Vec::new(),
-            ..self
-        }
+    pub(crate) fn terms(&self) -> &LoginTerms {
+        &self.terms
+    }
+
+    pub(crate) fn into_terms(self) -> LoginTerms {
+        self.terms
     }
 
     /// Checks that the server reads the names of the user and the database as the gate does.
@@ -202,22 +195,22 @@ impl LoginPacket {
     }
 
     fn collation(&self) -> &[u8] {
-        self.changed_charset.as_deref().unwrap_or(&self.fixed[4..5])
+        self.changed_charset.as_deref().unwrap_or(&self.terms.fixed[4..5])
     }
 
     pub(super) fn has_query_attributes(&self) -> bool {
-        self.capabilities & QUERY_ATTRIBUTES != 0
+        self.terms.has_query_attributes()
     }
 
     /// The random bytes that the server mixes into the password check, unless it [sends others](switched_nonce).
     pub(crate) fn nonce(&self) -> &[u8] {
-        &self.nonce
+        &self.terms.nonce
     }
 
     /// Sets the database, if the client has named none.
     pub fn set_default_database(&mut self, name: &[u8]) {
         if self.database.is_empty() && !name.is_empty() {
-            self.capabilities |= WITH_DATABASE;
+            self.terms.capabilities |= WITH_DATABASE;
             self.database = name.into();
         }
     }
@@ -227,7 +220,7 @@ impl LoginPacket {
         if self.database.is_empty() && !name.is_empty() {
             // Older gates don't know the attribute.
             self.set_default_database(name);
-            self.capabilities |= ATTRIBUTES;
+            self.terms.capabilities |= ATTRIBUTES;
             self.attributes.push((OPTIONAL_DATABASE.into(), name.into()));
         }
     }
@@ -240,7 +233,7 @@ impl LoginPacket {
 
     /// Sets a connection attribute, in place of all values that the client has given it.
     pub fn set_attribute(&mut self, name: &str, value: &str) {
-        self.capabilities |= ATTRIBUTES;
+        self.terms.capabilities |= ATTRIBUTES;
         self.attributes
             .retain(|(other, _)| !other.eq_ignore_ascii_case(name.as_bytes()));
         self.attributes.push((name.into(), value.into()));
@@ -249,14 +242,13 @@ impl LoginPacket {
     /// Whether the server sends an EOF packet after the columns of a result.
     #[must_use]
     pub fn has_eof_packets(&self) -> bool {
-        self.capabilities & DEPRECATE_EOF == 0
+        self.terms.has_eof_packets()
     }
 
     /// The payload of a query in this session.
     #[must_use]
     pub fn query(&self, sql: &str) -> Vec<u8> {
-        let no_parameters: &[u8] = if self.has_query_attributes() { &[0, 1] } else { &[] };
-        [&[super::COM_QUERY], no_parameters, sql.as_bytes()].concat()
+        self.terms.query(sql)
     }
 
     /// The payload that asks the server for TLS before this login.
@@ -275,14 +267,14 @@ impl LoginPacket {
             self.start(tls)
         };
         payload.extend([&self.user, &[0][..], &self.proof].concat());
-        if is_change || self.capabilities & WITH_DATABASE != 0 {
+        if is_change || self.terms.capabilities & WITH_DATABASE != 0 {
             payload.extend(self.database.iter().chain(&[0]));
         }
         payload.extend(self.changed_charset.iter().flatten());
-        if self.capabilities & PLUGIN != 0 {
+        if self.terms.capabilities & PLUGIN != 0 {
             payload.extend(self.plugin.iter().chain(&[0]));
         }
-        if self.capabilities & ATTRIBUTES != 0 {
+        if self.terms.capabilities & ATTRIBUTES != 0 {
             let texts = self.attributes.iter().flat_map(|(name, value)| [name, value]);
             payload.extend(counted(
                 &texts.flat_map(|text| counted(text)).collect::<Vec<u8>>(),
@@ -292,7 +284,39 @@ impl LoginPacket {
     }
 
     fn start(&self, tls: bool) -> Vec<u8> {
-        [&known(self.capabilities, tls)[..], &self.fixed].concat()
+        [&known(self.terms.capabilities, tls)[..], &self.terms.fixed].concat()
+    }
+}
+
+impl LoginTerms {
+    /// See [`LoginPacket::parse_change`].
+    pub(crate) fn parse_change(&self, payload: &[u8]) -> Result<LoginPacket, Malformed> {
+        let mut rest = Payload(payload);
+        let _command = rest.take(1)?;
+        Ok(LoginPacket {
+            terms: self.clone(),
+            user: rest.terminated()?.to_vec(),
+            proof: proof(&mut rest, false)?,
+            database: rest.terminated()?.to_vec(),
+            changed_charset: Some(rest.take(2).unwrap_or(&[self.fixed[4], 0]).to_vec()),
+            plugin: optional_text(&mut rest, self.capabilities & PLUGIN != 0)?,
+            attributes: attributes(&mut rest, self.capabilities & ATTRIBUTES != 0)?,
+        })
+    }
+
+    fn has_query_attributes(&self) -> bool {
+        self.capabilities & QUERY_ATTRIBUTES != 0
+    }
+
+    /// See [`LoginPacket::has_eof_packets`].
+    pub(crate) fn has_eof_packets(&self) -> bool {
+        self.capabilities & DEPRECATE_EOF == 0
+    }
+
+    /// See [`LoginPacket::query`].
+    pub(crate) fn query(&self, sql: &str) -> Vec<u8> {
+        let no_parameters: &[u8] = if self.has_query_attributes() { &[0, 1] } else { &[] };
+        [&[super::COM_QUERY], no_parameters, sql.as_bytes()].concat()
     }
 }
 

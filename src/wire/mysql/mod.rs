@@ -11,7 +11,9 @@ mod steps;
 pub(crate) use self::commands::{COM_STMT_BULK_EXECUTE, MysqlCommands};
 pub use self::conversation::MysqlConversation;
 pub(crate) use self::conversation::{Awaited, COM_QUIT, COM_STMT_EXECUTE, COM_STMT_PREPARE};
-pub(crate) use self::handshake::{ASKS_FOR_KEY, ASKS_FOR_PASSWORD, MORE_DATA, SWITCH, switched_nonce};
+pub(crate) use self::handshake::{
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, LoginTerms, MORE_DATA, SWITCH, switched_nonce,
+};
 pub use self::handshake::{Greeting, LoginPacket};
 pub(crate) use self::statements::COM_RESET_CONNECTION;
 pub use self::statements::{MysqlStatements, Reading};

@@ -20,7 +20,7 @@ use crate::gate::upstream::Conn;
 use crate::observe::paced;
 use crate::protocols::sql::proof::SessionQueries;
 use crate::protocols::sql::{End, Holder, ServerKeys};
-use crate::wire::mysql::{LoginPacket, OK};
+use crate::wire::mysql::{LoginTerms, OK};
 
 /// The sessions whose statements are to be stopped by the next holder that waits at the same server.
 static OVERTAKEN: Mutex<Vec<Arc<KillTarget>>> = Mutex::new(Vec::new());
@@ -34,7 +34,7 @@ pub struct ServerSession {
 }
 
 /// The server of a session.
-#[derive(Debug)]
+#[derive(Clone, PartialEq, Debug)]
 pub struct ServerRun {
     /// It has an address in place of a name.
     url: Url,
@@ -53,7 +53,7 @@ enum KillError {
 
 #[derive(Debug)]
 struct KillTarget {
-    server: ServerRun,
+    server: Arc<ServerRun>,
     id: u64,
     /// It stays locked until a new holder's `KILL QUERY` is answered.
     state: tokio::sync::Mutex<KillState>,
@@ -85,7 +85,10 @@ impl ServerRun {
 }
 
 impl ServerSession {
-    pub fn new(server: ServerRun, id: u64) -> ServerSession {
+    /// The session with this number on the holder's connection to the server.
+    pub fn new(holder: &Holder<'_, Mysql>, conn: &Conn, id: u64) -> ServerSession {
+        let (own, common) = (ServerRun::of(holder, conn), &holder.gate().listener.common);
+        let server = common.find_or_add(|other| *other == own, || own.clone());
         let state = tokio::sync::Mutex::new(KillState::Clear);
         ServerSession {
             target: Arc::new(KillTarget { server, id, state }),
@@ -137,7 +140,7 @@ impl Drop for ServerSession {
 }
 
 /// While a new holder waits, its idle connection to the server `at` stops the statements of older ones.
-pub async fn kill_overtaken(at: &ServerRun, server: &mut Conn, login: &LoginPacket) -> Result<(), End> {
+pub async fn kill_overtaken(at: &ServerRun, server: &mut Conn, terms: &LoginTerms) -> Result<(), End> {
     let targets: Vec<_> = OVERTAKEN
         .lock()
         .iter()
@@ -156,7 +159,7 @@ pub async fn kill_overtaken(at: &ServerRun, server: &mut Conn, login: &LoginPack
             continue;
         }
         let before = std::mem::replace(&mut *state, KillState::Unanswered);
-        let answer = Packets::ask(server, &login.query(&format!("KILL QUERY {}", target.id))).await?;
+        let answer = Packets::ask(server, &terms.query(&format!("KILL QUERY {}", target.id))).await?;
         *state = before;
         if answer.first() != Some(&OK) {
             paced!(warn, server = %at.url, "a new holder could not stop the statement of an older one, and waits for its end; set upstream.username to a user who may stop it");

@@ -99,7 +99,7 @@ async fn open(
         Some(greeting),
     )
     .await?;
-    let at_server = ServerSession::new(ServerRun::of(holder, &server), greeting.connection_id);
+    let at_server = ServerSession::new(holder, &server, greeting.connection_id);
     Ok((Mysql::new(holder, login, at_server), server, conversation))
 }
 
@@ -151,7 +151,7 @@ pub async fn authenticate(
         let line = &mut Borrowed {
             server,
             at,
-            login: &login,
+            terms: login.terms(),
             greeting,
             is_free: true,
         };
@@ -267,7 +267,7 @@ async fn admit(
     let mut line = Borrowed {
         at: &ServerRun::of(holder, server),
         server,
-        login,
+        terms: login.terms(),
         greeting,
         is_free: true,
     };

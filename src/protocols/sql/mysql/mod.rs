@@ -32,14 +32,14 @@ use crate::protocols::sql::{
 };
 use crate::section;
 use crate::wire::mysql::{
-    COM_INIT_DB, HEADER, LoginPacket, MysqlCommands, MysqlConversation, MysqlStatements, OK, Reading, error,
+    COM_INIT_DB, HEADER, LoginPacket, LoginTerms, MysqlCommands, MysqlConversation, MysqlStatements, OK,
+    Reading, error,
 };
 
 /// A session with a MySQL server.
 #[derive(Debug)]
 pub struct Mysql {
-    /// The capabilities of the first login. They hold for the whole session.
-    login: LoginPacket,
+    terms: LoginTerms,
     at_server: ServerSession,
     names: SessionNames,
     statements: MysqlStatements,
@@ -141,7 +141,7 @@ impl Dialect for Mysql {
         let mut line = Borrowed {
             server: &mut *aside.server,
             at: self.at_server.server(),
-            login: &self.login,
+            terms: &self.terms,
             greeting: None,
             is_free: true,
         };
@@ -238,7 +238,7 @@ impl Mysql {
             commands: MysqlCommands::new(&login),
             variables: ServerVariables::default(),
             owes_begin: false,
-            login: login.into_terms(),
+            terms: login.into_terms(),
             at_server,
         }
     }
@@ -250,7 +250,7 @@ impl Mysql {
         packets: &mut Packets,
         command: &[u8],
     ) -> Result<(), End> {
-        let login = self.login.parse_change(command)?;
+        let login = self.terms.parse_change(command)?;
         (self.statements, self.commands) = (MysqlStatements::new(&login), MysqlCommands::new(&login));
         link.conversation =
             login::authenticate(holder, packets, (&mut link.client, &mut link.server), login, None).await?;

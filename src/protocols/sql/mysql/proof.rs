@@ -18,7 +18,7 @@ use crate::observe::paced;
 use crate::protocols::sql::End;
 use crate::protocols::sql::proof::{Identity, POOLER, SessionQueries, SqlConnection, Unanswered};
 use crate::protocols::sql::transaction::put_before;
-use crate::wire::mysql::{COM_PING, EOF, ERR, Greeting, LoginPacket, OK, first_column};
+use crate::wire::mysql::{COM_PING, EOF, ERR, Greeting, LoginTerms, OK, first_column};
 
 impl SessionQueries for Mysql {
     /// All engines but those that write on this server or not at all. A user doesn't see all tables that its triggers
@@ -113,7 +113,7 @@ impl IdentityRow<'_> {
 pub(super) struct Borrowed<'a> {
     pub server: &'a mut Conn,
     pub at: &'a ServerRun,
-    pub login: &'a LoginPacket,
+    pub terms: &'a LoginTerms,
     /// Only during the first login.
     pub greeting: Option<&'a Greeting>,
     pub is_free: bool,
@@ -122,7 +122,7 @@ pub(super) struct Borrowed<'a> {
 impl SqlConnection for Borrowed<'_> {
     async fn ask(&mut self, sql: &str) -> Result<Vec<String>, Unanswered> {
         let mut packets = Packets::default();
-        packets.send_server(self.server, &self.login.query(sql)).await?;
+        packets.send_server(self.server, &self.terms.query(sql)).await?;
         let (mut rows, mut before_rows) = (Vec::new(), None);
         loop {
             let packet = packets.read_server(self.server).await?;
@@ -138,7 +138,7 @@ impl SqlConnection for Borrowed<'_> {
                     });
                 }
                 (None, [OK, ..]) | (Some(0), [EOF, ..]) => return Ok(rows),
-                (None, [1]) => Some(1 + u8::from(self.login.has_eof_packets())),
+                (None, [1]) => Some(1 + u8::from(self.terms.has_eof_packets())),
                 (None, _) => return Err(End::unreachable("it doesn't answer like MySQL").into()),
                 (Some(0), row) => {
                     rows.extend(first_column(row).map(|text| String::from_utf8_lossy(text).into_owned()));
@@ -172,7 +172,7 @@ impl SqlConnection for Borrowed<'_> {
 
     async fn meanwhile(&mut self) -> Result<(), End> {
         match self.is_free {
-            true => kill_overtaken(self.at, self.server, self.login).await,
+            true => kill_overtaken(self.at, self.server, self.terms).await,
             false => Ok(()),
         }
     }

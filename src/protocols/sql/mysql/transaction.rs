@@ -114,7 +114,7 @@ impl Transactional for Mysql {
     fn preface(&mut self, conversation: &mut MysqlConversation) -> Option<Vec<u8>> {
         std::mem::take(&mut self.owes_begin).then(|| {
             conversation.send_own();
-            packet(0, &self.login.query(BEGIN))
+            packet(0, &self.terms.query(BEGIN))
         })
     }
 
@@ -142,7 +142,7 @@ impl Transactional for Mysql {
             }
             Task::Clear => {
                 let statement = self.variables.clear_leftovers(transaction.presented());
-                run_or_fail(server, &self.login.query(&statement)).await?;
+                run_or_fail(server, &self.terms.query(&statement)).await?;
             }
             Task::Fail {
                 failure,
@@ -155,7 +155,7 @@ impl Transactional for Mysql {
                     let _may_fail = server.ask(&packet(0, &repair), |_| false).await?;
                 }
                 if ends {
-                    run_or_fail(server, &self.login.query(ROLLBACK)).await?;
+                    run_or_fail(server, &self.terms.query(ROLLBACK)).await?;
                 }
                 server.answers.extend(error(1, &failure.text));
                 transaction.note_told();
@@ -184,7 +184,7 @@ impl Transactional for Mysql {
             greeting: None,
             server: &mut session.link.server,
             at: session.dialect.at_server.server(),
-            login: &session.dialect.login,
+            terms: &session.dialect.terms,
         };
         proof::admit(&mut session.holder, &session.link.client.stream, &mut line).await
     }
@@ -218,8 +218,8 @@ impl Transactional for Mysql {
             return Ok(false);
         }
         if lasts {
-            run_or_fail(server, &self.login.query(ROLLBACK)).await?;
-            run_or_fail(server, &self.login.query(BEGIN)).await?;
+            run_or_fail(server, &self.terms.query(ROLLBACK)).await?;
+            run_or_fail(server, &self.terms.query(BEGIN)).await?;
         }
         Ok(true)
     }
