@@ -44,7 +44,7 @@ pub(crate) struct SessionState {
 #[derive(Debug)]
 struct Client {
     address: IpAddr,
-    stated: Stated,
+    stated: Arc<Stated>,
     /// The first resource for which the whole session has a token, and that token.
     holds: Option<(String, String)>,
 }
@@ -74,14 +74,14 @@ impl SessionStates {
 
 impl TrackedSession {
     /// Says who the client is. `claims` are those of the whole session, and not of one transaction.
-    pub(crate) fn describe(&self, address: IpAddr, stated: &Stated, claims: &Claims) {
+    pub(crate) fn describe(&self, address: IpAddr, stated: Arc<Stated>, claims: &Claims) {
         let holds = claims.all().find_map(|claim| {
             let token = claim.format.show(claim.token?);
             Some((claim.resource.to_owned(), token.to_string()))
         });
         *self.client.lock() = Some(Client {
             address,
-            stated: stated.clone(),
+            stated,
             holds,
         });
     }

@@ -21,7 +21,7 @@ pub(crate) const READ_ADVICE: &str = "a read had raised the mark, and the reader
 
 /// A statement as it came, still percent-encoded. The room is used again for the next statement, and only a
 /// raise or a refusal decodes it.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub(crate) struct Stated {
     holder: Vec<u8>,
     lock: Vec<u8>,

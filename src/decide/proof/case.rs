@@ -175,7 +175,7 @@ impl Case {
             Some(Finding::Alive) => Wait::Proof,
             Some(Finding::Unprovable(_)) if self.session.identity.is_none() => timed,
             _ if (state.finding.is_none() || state.is_demanded)
-                && registry.provers.lock().contains(&self.session.upstream) =>
+                && registry.provers.lock().contains(&*self.session.upstream) =>
             {
                 Wait::Proof
             }
@@ -261,7 +261,7 @@ impl CaseRegistry {
     pub(crate) fn demand(&self, upstream: &str) {
         let soon = Instant::now() + LOOK_USUAL;
         for case in self.unresolved() {
-            if case.session.upstream == upstream && case.wait(self, soon) == Wait::Unchecked {
+            if *case.session.upstream == *upstream && case.wait(self, soon) == Wait::Unchecked {
                 case.state.lock().is_demanded = true;
             }
         }

@@ -9,6 +9,7 @@ mod sighting;
 mod unclean_run;
 
 use std::fmt;
+use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -21,13 +22,13 @@ pub(crate) use self::unclean_run::{Leftovers, Settled, UncleanRun};
 /// The record of a lost session names at most so many resources. A full list stands for all resources.
 pub(crate) const LOST_RESOURCES_MAX: usize = 1000;
 
-/// One connection from a gate to a store.
+/// One connection from a gate to a store. The ledger and the connection each keep one, and share its texts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Session {
     /// The [`Reach::upstream`] that it belongs to.
-    pub(crate) upstream: String,
+    pub(crate) upstream: Arc<str>,
     /// How the store knows the connection, in the words of the protocol's gate. `None` if it can't be found again.
-    pub(crate) identity: Option<String>,
+    pub(crate) identity: Option<Arc<str>>,
 }
 
 /// A session as a store keeps it.

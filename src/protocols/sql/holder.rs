@@ -60,8 +60,8 @@ pub struct Holder<'k, D: Dialect> {
     login: Arc<Login>,
     /// The scope of the first login's rule.
     scope: Option<Scope>,
-    /// Who the login says the client is.
-    stated: Stated,
+    /// Who the login says the client is. The sessions of a pool share it.
+    stated: Arc<Stated>,
     login_deadline: Instant,
     /// The session's rule, resources and tokens.
     claims: Claims,
@@ -107,7 +107,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             cert: None,
             login: Arc::default(),
             scope: None,
-            stated: Stated::default(),
+            stated: Arc::default(),
             claims,
             has_unread_token: false,
             watch: None,
@@ -287,14 +287,14 @@ impl<'k, D: Dialect> Holder<'k, D> {
             FieldValue::Once(text) => Some(text),
             FieldValue::Nothing | FieldValue::Twice => None,
         };
-        self.stated = Stated::of(said(Label::Holder), said(Label::Lock));
+        let mut stated = Stated::of(said(Label::Holder), said(Label::Lock));
         let account = self.rule().map(|rule| rule.user_for_server(&self.login));
-        self.stated
-            .set_login(account.as_ref().unwrap_or(&self.login.user));
+        stated.set_login(account.as_ref().unwrap_or(&self.login.user));
+        self.stated = self.serving.core.stated.shared(stated);
         // The first login comes here under both scopes.
         if !self.is_per_transaction() {
             self.tracked
-                .describe(self.origin.client(), &self.stated, &self.claims);
+                .describe(self.origin.client(), Arc::clone(&self.stated), &self.claims);
         }
     }
 

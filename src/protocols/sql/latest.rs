@@ -1,5 +1,7 @@
 //! The sessions of a pool come one after the other, and have equal values. They need only one copy.
 
+use std::sync::Arc;
+
 use parking_lot::Mutex;
 
 /// The value of the latest session. A clone of `T` must share its memory.
@@ -14,5 +16,34 @@ impl<T: Clone + PartialEq> Latest<T> {
             true => value.clone_from(&latest),
             false => latest.clone_from(value),
         }
+    }
+}
+
+impl<T: PartialEq> Latest<Arc<T>> {
+    /// As [`Latest::share`], without an allocation if the value is the latest one.
+    pub(super) fn shared(&self, value: T) -> Arc<T> {
+        let mut latest = self.0.lock();
+        if **latest != value {
+            *latest = Arc::new(value);
+        }
+        Arc::clone(&latest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::Latest;
+
+    #[test]
+    fn only_equal_values_share_their_memory() {
+        let latest = Latest::<Arc<&str>>::default();
+        let [first, second, other] = ["pool", "pool", "other"].map(|value| latest.shared(value));
+        assert!(Arc::ptr_eq(&first, &second));
+        assert_eq!([*first, *other], ["pool", "other"]);
+        let mut own = Arc::new("other");
+        latest.share(&mut own);
+        assert!(Arc::ptr_eq(&own, &other));
     }
 }

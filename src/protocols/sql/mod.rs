@@ -48,6 +48,7 @@ use crate::decide::rules::database::{DatabaseRules, Login};
 use crate::gate::upstream::{self, Amiss, Conn, Guide, Pool, Search};
 use crate::gate::{Asked, CurrentGate, Gate, Protocol};
 use crate::marks::keeper::Flight;
+use crate::observe::statement::Stated;
 use crate::wire::conversation::Conversation;
 use crate::wire::sql::Names;
 
@@ -190,8 +191,11 @@ pub struct Core {
     pool: Pool,
     /// See `room.rs`.
     spare: Pool,
+    /// `upstream`, as the records of sessions name it.
+    upstream: Arc<str>,
     names: Latest<Names>,
     login: Latest<Arc<Login>>,
+    stated: Latest<Arc<Stated>>,
     why_no_identity: Latest<Arc<str>>,
     /// The log has said why a session has no identity.
     has_told_no_proof: AtomicBool,
@@ -229,8 +233,10 @@ impl<D: Dialect> Protocol for Database<D> {
         Core {
             pool: gate.pool().without_tls(),
             spare: gate.pool().without_tls().into_spare(),
+            upstream: gate.listener.upstream.to_string().into(),
             names: Latest::default(),
             login: Latest::default(),
+            stated: Latest::default(),
             why_no_identity: Latest::default(),
             has_told_no_proof: AtomicBool::new(false),
             has_told_gap: AtomicBool::new(false),

@@ -44,8 +44,11 @@ impl Subject<'_> {
                 .extend(nodes.map(|node| server_id(&node.to_string())));
             return self.close_with(opening.begin().0, report.text() + "\n").await;
         }
-        self.tracked
-            .describe(self.who.client(), &self.stated, &self.scratch.claims);
+        self.tracked.describe(
+            self.who.client(),
+            self.stated.clone().into(),
+            &self.scratch.claims,
+        );
         let entered = self.connect(&keeper, &opening, asked).await;
         let (client, addresses, inbox) = opening.begin();
         let (flight, conn, answer) = match entered {

@@ -131,7 +131,7 @@ impl Proof {
         let (keeper, now) = (self.current_keeper.get(), Instant::now());
         let (registry, provers) = (keeper.cases(), keeper.cases().provers());
         let mut cases = registry.unresolved().into_iter();
-        cases.any(|case| provers.contains(&case.session.upstream) && case.wait(registry, now) == Wait::Proof)
+        cases.any(|case| provers.contains(&*case.session.upstream) && case.wait(registry, now) == Wait::Proof)
     }
 
     /// Gives the open cases to the gates, until the task is aborted.

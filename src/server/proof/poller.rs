@@ -50,7 +50,9 @@ impl Poller {
         let mut open: HashMap<String, Vec<Arc<Case>>> = HashMap::new();
         for case in registry.unresolved() {
             if case.wait(registry, now) != Wait::Over {
-                open.entry(case.session.upstream.clone()).or_default().push(case);
+                open.entry(case.session.upstream.to_string())
+                    .or_default()
+                    .push(case);
             }
         }
         self.rounds

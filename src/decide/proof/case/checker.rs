@@ -26,7 +26,7 @@ impl Checker {
 
     /// Whether the case is one of its upstream that it has not looked at.
     pub(crate) fn owes(&self, case: &Case) -> bool {
-        case.session.upstream == self.upstream && !self.seen.lock().contains(&case.number)
+        *case.session.upstream == self.upstream && !self.seen.lock().contains(&case.number)
     }
 
     /// Call this after the findings are reported. True if a case was new to it.

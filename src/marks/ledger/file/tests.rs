@@ -61,7 +61,7 @@ fn reach() -> Reach {
 fn session(number: u64) -> Session {
     Session {
         upstream: "db".into(),
-        identity: Some(format!("\0\"{number}")),
+        identity: Some(format!("\0\"{number}").into()),
     }
 }
 

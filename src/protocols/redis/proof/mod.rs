@@ -100,8 +100,8 @@ pub(super) async fn try_rights(
 ) -> Option<Finding> {
     session.id = i64::MAX;
     let case = Case::unregistered(Session {
-        upstream: listener.upstream.to_string(),
-        identity: Some(session.text()),
+        upstream: listener.upstream.to_string().into(),
+        identity: Some(session.text().into()),
     });
     prove(listener, route, settings, &[case]).await.pop()
 }

@@ -66,13 +66,13 @@ impl Record {
     pub(super) fn begin(&mut self, relay: &Relay<'_>) {
         let identity = match &self.learned {
             _ if self.is_done || self.begun.is_some() || self.recorded.is_some() => return,
-            Learned::Identity(identity) => Some(identity.text()),
+            Learned::Identity(identity) => Some(identity.text().into()),
             Learned::Never(_) => None,
             Learned::NotYet | Learned::Asked(_) => return,
         };
         let upstream = &relay.env.gate.listener.upstream;
         let session = proof::Session {
-            upstream: upstream.to_string(),
+            upstream: upstream.to_string().into(),
             identity,
         };
         self.begun = Some(Box::new(
@@ -84,7 +84,7 @@ impl Record {
     pub(super) async fn write(&mut self, relay: &mut Relay<'_>, request: &Request) -> Result<(), NotSent> {
         self.identify(relay).await?;
         let identity = match &self.learned {
-            Learned::Identity(identity) => Some(identity.text()),
+            Learned::Identity(identity) => Some(identity.text().into()),
             // The server would refuse the write, and a client without the password must cause no record.
             Learned::NotYet if relay.server.state.is_authenticated == Some(false) => {
                 return check_login(relay);
@@ -97,7 +97,7 @@ impl Record {
         };
         let (keeper, upstream) = (relay.env.keeper, &relay.env.gate.listener.upstream);
         let session = proof::Session {
-            upstream: upstream.to_string(),
+            upstream: upstream.to_string().into(),
             identity,
         };
         if self.recorded.as_ref().is_none_or(|known| known.0 != session) {

@@ -65,30 +65,33 @@ impl<D: Dialect> Holder<'_, D> {
     pub(super) fn first_session(&self) -> Option<Session> {
         let gate = self.gate();
         let is_due = matches!(self.first_record, FirstRecord::NotBegun) && self.proof_state.own.is_some();
-        (is_due && D::records_sessions(&gate.settings.options)).then(|| Session {
-            upstream: gate.listener.upstream.to_string(),
-            identity: self.identity(),
-        })
+        (is_due && D::records_sessions(&gate.settings.options)).then(|| self.session())
+    }
+
+    /// What a record would say now.
+    pub(in crate::protocols::sql) fn session(&self) -> Session {
+        Session {
+            upstream: Arc::clone(&self.serving.core.upstream),
+            identity: self.identity().map(Arc::from),
+        }
     }
 
     async fn record_anew(&mut self, record: &mut Record) -> Result<(), End> {
         let listener = Arc::clone(&self.gate().listener);
-        let upstream = listener.upstream.to_string();
         // A reload can give the same server another URL. After a crash, its resources wait for that one's sessions.
         if let Some((recorded, before)) = record.made.as_deref_mut()
             && recorded.is_for(self.keeper)
-            && before.upstream.to_string() == upstream
+            && before.upstream.to_string() == *self.serving.core.upstream
             && before.upstream.settle_after == listener.upstream.settle_after
         {
             *before = listener;
             return Ok(());
         }
-        let identity = self.identity();
+        let session = self.session();
         let begun = match std::mem::replace(&mut self.first_record, FirstRecord::Taken) {
             FirstRecord::Begun(begun) => Some(begun),
             FirstRecord::NotBegun | FirstRecord::Taken => None,
         };
-        let session = Session { upstream, identity };
         let recording = self.keeper.record(session, listener.upstream.settle_after, begun);
         // A record that is given up is erased. With one active gate, it doesn't need etcd's answer.
         let recorded = tokio::select! {

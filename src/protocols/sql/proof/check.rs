@@ -303,7 +303,7 @@ impl SessionCheck {
         self.seen = self.keeper.cases().count();
         let (mut cases, has_prover) = (self.keeper.cases().unresolved(), self.has_prover());
         cases.retain(|case| {
-            case.session.upstream == self.upstream && (!has_prover || case.finding().is_some())
+            *case.session.upstream == self.upstream && (!has_prover || case.finding().is_some())
         });
         cases
     }

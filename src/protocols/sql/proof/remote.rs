@@ -123,10 +123,7 @@ impl<D: Dialect> Holder<'_, D> {
             remote_parts: self.remote.parts.clone(),
             ..ProofState::identity(self)?
         };
-        let mut text = serde_json::to_string(&identity).ok()?;
-        // The record keeps it for as long as the session is open.
-        text.shrink_to_fit();
-        Some(text)
+        serde_json::to_string(&identity).ok()
     }
 
     /// The first such session of a core says it in the log.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{Identity, POOLER, SessionQueries, SqlConnection, Unanswered, identify};
-use crate::decide::proof::{Case, Finding, Session};
+use crate::decide::proof::{Case, Finding};
 use crate::gate::report::{PROOF_IS_OFF, proof_of};
 use crate::protocols::sql::holder::Holder;
 use crate::protocols::sql::link::End;
@@ -35,10 +35,7 @@ pub(crate) async fn try_rights<D: SessionQueries>(
 }
 
 async fn by_own_user<D: SessionQueries>(holder: &Holder<'_, D>) -> Proof {
-    let cases = [Case::unregistered(Session {
-        upstream: holder.gate().listener.upstream.to_string(),
-        identity: holder.identity(),
-    })];
+    let cases = [Case::unregistered(holder.session())];
     let mut finding = D::prove(holder.gate(), &cases).await.pop();
     // A session needs a moment to end.
     for pause in [20, 100, 500, 2000] {

@@ -73,7 +73,7 @@ impl Relay<'_> {
     fn track_transaction(&mut self) {
         let gate = self.env.gate;
         let tracked = gate.phase.sessions.track(&gate.listener);
-        tracked.describe(self.env.peer.ip, &self.profile.stated(), &Claims::default());
+        tracked.describe(self.env.peer.ip, self.profile.stated().into(), &Claims::default());
         if let Some(open) = &mut self.profile.transaction {
             open.tracked = Some(tracked);
         }
