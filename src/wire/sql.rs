@@ -154,7 +154,8 @@ pub(super) fn contains(text: &[u8], part: &[u8]) -> bool {
         .any(|at| begins_with(&text[at..], part))
 }
 
-fn begins_with(text: &[u8], start: &[u8]) -> bool {
+/// Whether `text` begins with `start`, in any letter case.
+pub(super) fn begins_with(text: &[u8], start: &[u8]) -> bool {
     text.get(..start.len())
         .is_some_and(|text| text.eq_ignore_ascii_case(start))
 }

@@ -59,7 +59,8 @@ pub struct Session<'k, D: Dialect> {
     release_at: Instant,
     /// How many more times the session gives them back as soon as it is at rest, without waiting for `release_at`.
     early_releases: u8,
-    closing: Closing,
+    /// Only a stop needs it.
+    closing: Option<Box<Closing>>,
     alarm: Alarm,
 }
 
@@ -114,7 +115,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             reader: SlowReader::default(),
             release_at: Instant::now() + RELEASE_EVERY,
             early_releases: EARLY_RELEASES,
-            closing: Closing::default(),
+            closing: None,
             alarm: Alarm::default(),
         }
     }

@@ -5,14 +5,14 @@
 
 mod prepared;
 
-use memchr::memchr;
+use memchr::{memchr, memchr3_iter};
 
 use self::prepared::{ASSIGNMENTS_MAX, PreparedStatements, cut};
 use super::scanner::{Assignment, Finding, Scanner, syntax_change};
 use super::{HEADER, PostgresConversation, header};
 use crate::wire::Malformed;
 use crate::wire::conversation::{Activity, Conversation};
-use crate::wire::sql::{Encoding, Names, Syntax, contains};
+use crate::wire::sql::{Encoding, Names, Syntax, begins_with};
 
 /// What the statements of one session have to do with the gate's names.
 #[derive(Clone, Debug, Default)]
@@ -165,7 +165,8 @@ impl PostgresStatements {
     /// False for most statements, which then need no scanner. `RESET`, `set_config` and `pg_settings` contain
     /// `set`, unless they are written with `U&`.
     fn may_matter(&self, sql: &[u8]) -> bool {
-        !self.prepared.is_empty() || contains(sql, b"set") || memchr(b'&', sql).is_some()
+        let matters = |at: usize| sql[at] == b'&' || begins_with(&sql[at..], b"set");
+        !self.prepared.is_empty() || memchr3_iter(b's', b'S', b'&', sql).any(matters)
     }
 
     fn read_text(&mut self, piece: &[u8], names: &Names, is_first: bool) -> Result<Reading, Malformed> {

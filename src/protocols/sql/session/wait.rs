@@ -50,7 +50,7 @@ impl<D: Dialect> Session<'_, D> {
             self.release_memory();
         }
         let rest_at = self.has_empty_buffers().then_some(self.release_at);
-        let Some(deadline) = [stop_at, idle_at, rest_at].into_iter().flatten().min() else {
+        let Some(deadline) = earlier(earlier(stop_at, idle_at), rest_at) else {
             return Poll::Pending;
         };
         std::task::ready!(self.alarm.poll(cx, deadline));
@@ -94,14 +94,17 @@ impl<D: Dialect> Session<'_, D> {
             Waiting::AtWork { in_transaction }
         };
         let chosen = match gate.listener.behaviour.stops_patiently {
-            true => self.closing.deadline(waiting, Instant::now()),
+            true => self
+                .closing
+                .get_or_insert_default()
+                .deadline(waiting, Instant::now()),
             false => owes_nothing.then(Instant::now),
         };
         let latest = gate
             .phase
             .closed_at()
             .map(|since| since + gate.session_patience());
-        chosen.into_iter().chain(latest).min()
+        earlier(chosen, latest)
     }
 
     /// Whether bytes can be moved. The runtime makes a busy task pause here, so that others get their turn.
@@ -122,5 +125,14 @@ impl<D: Dialect> Session<'_, D> {
         buffers
             .iter()
             .any(|buffer| buffer.is_empty() && buffer.capacity() > 0)
+    }
+}
+
+/// `None` is never.
+#[inline]
+fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
     }
 }
