@@ -46,7 +46,7 @@ struct Client {
     address: IpAddr,
     stated: Arc<Stated>,
     /// The first resource for which the whole session has a token, and that token.
-    holds: Option<(String, String)>,
+    holds: Option<Box<(String, String)>>,
 }
 
 impl SessionStates {
@@ -77,7 +77,7 @@ impl TrackedSession {
     pub(crate) fn describe(&self, address: IpAddr, stated: Arc<Stated>, claims: &Claims) {
         let holds = claims.all().find_map(|claim| {
             let token = claim.format.show(claim.token?);
-            Some((claim.resource.to_owned(), token.to_string()))
+            Some(Box::new((claim.resource.to_owned(), token.to_string())))
         });
         *self.client.lock() = Some(Client {
             address,
@@ -148,8 +148,8 @@ impl SessionState {
             client = %client.address,
             login = said.and_then(|said| said.login.as_deref()),
             holder = said.and_then(|said| said.holder.as_deref()),
-            resource = client.holds.as_ref().map(|(resource, _)| resource),
-            token = client.holds.as_ref().map(|(_, token)| token),
+            resource = client.holds.as_deref().map(|(resource, _)| resource),
+            token = client.holds.as_deref().map(|(_, token)| token),
             busy = !self.is_at_rest.load(Ordering::Relaxed),
             "{message}"
         );

@@ -49,7 +49,7 @@ pub struct Holder<'k, D: Dialect> {
     /// Tells that a reload ends the session.
     open: OpenSession<Settings<D::Options>>,
     /// The session keeps this while the server runs a statement that earlier rules didn't fence.
-    loose_before: Option<Earlier<D>>,
+    loose_before: Option<Box<Earlier<D>>>,
     /// The first of `keepers`.
     keeper: &'k Arc<Keeper>,
     keepers: &'k Keepers,
@@ -63,11 +63,11 @@ pub struct Holder<'k, D: Dialect> {
     /// Who the login says the client is. The sessions of a pool share it.
     stated: Arc<Stated>,
     login_deadline: Instant,
-    /// The session's rule, resources and tokens.
-    claims: Claims,
+    /// The session's rule, resources and tokens. Idle sessions may share them.
+    claims: Arc<Claims>,
     has_unread_token: bool,
     /// There is one once the session was admitted with its present tokens.
-    watch: Option<SessionWatch<'k>>,
+    watch: Option<Box<SessionWatch<'k>>>,
     /// There is one during a statement or a transaction, so that a stop waits for its end.
     busy: Option<Busy<'k>>,
     first_record: FirstRecord,
@@ -108,7 +108,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
             login: Arc::default(),
             scope: None,
             stated: Arc::default(),
-            claims,
+            claims: Arc::new(claims),
             has_unread_token: false,
             watch: None,
             busy: None,
@@ -281,7 +281,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
     }
 
     fn judge(&mut self) {
-        (self.claims, self.watch) = (self.claims_of(&self.login), None);
+        (self.claims, self.watch) = (Arc::new(self.claims_of(&self.login)), None);
         self.look_for_unread_token();
         let said = |label| match self.login.said(label, self.rule()) {
             FieldValue::Once(text) => Some(text),
@@ -330,7 +330,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     /// Puts the session under the rules of the last reload. False if these put it under other fences.
     pub(super) fn keeps_fences_under_new_rules(&mut self) -> bool {
-        let before = std::mem::take(&mut self.claims);
+        let before = Arc::clone(&self.claims);
         self.take_new_rules();
         fences(&before).eq(fences(&self.claims))
     }
@@ -341,10 +341,10 @@ impl<'k, D: Dialect> Holder<'k, D> {
             let serving = std::mem::replace(&mut self.serving, self.current_gate.get());
             let open = std::mem::replace(&mut self.open, self.serving.gate.sessions.open());
             if open.is_loose() {
-                self.loose_before = Some(Earlier {
+                self.loose_before = Some(Box::new(Earlier {
                     _open: open,
                     _serving: serving,
-                });
+                }));
             }
             self.judge();
         }
@@ -397,7 +397,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
                 ),
             };
             let objection = Objection::new(fault, Some(rule));
-            self.claims.object(objection);
+            Arc::make_mut(&mut self.claims).object(objection);
         }
     }
 

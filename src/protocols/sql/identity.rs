@@ -1,12 +1,15 @@
 //! What a session knows about itself at its server. `proof/` finds it out, and the holder keeps it.
 
+use std::mem::take;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::latest::Latest;
+
 /// Who a session is. As JSON, it is the identity in the record of sessions.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Identity {
     pub format: u32,
     /// The server, as `upstream.url` names it.
@@ -29,11 +32,37 @@ pub(crate) struct Identity {
     pub remote_parts: Vec<String>,
 }
 
+/// The identity of an open session. The sessions of a pool differ only in `id` and `start`, and share the rest.
+#[derive(Clone, Debug)]
+pub(crate) struct OwnIdentity {
+    id: u64,
+    start: Box<str>,
+    rest: Arc<Identity>,
+}
+
+impl OwnIdentity {
+    pub(super) fn new(mut identity: Identity, latest: &Latest<Arc<Identity>>) -> OwnIdentity {
+        OwnIdentity {
+            id: take(&mut identity.id),
+            start: take(&mut identity.start).into(),
+            rest: latest.shared(identity),
+        }
+    }
+
+    pub fn whole(&self) -> Identity {
+        Identity {
+            id: self.id,
+            start: self.start.to_string(),
+            ..Identity::clone(&self.rest)
+        }
+    }
+}
+
 /// What a session knows for proof.
 #[derive(Debug, Default)]
 pub(crate) struct ProofState {
     /// Who the session is, or why that is unknown. `None` if the gate has not asked.
-    pub own: Option<Result<Box<Identity>, Arc<str>>>,
+    pub own: Option<Result<OwnIdentity, Arc<str>>>,
     /// The registry's count of cases at the session's last look.
     pub seen: u64,
 }
@@ -44,4 +73,23 @@ pub(super) struct Remote {
     pub parts: Vec<String>,
     /// A statement has named a function that detaches work. It may be prepared, so all later ones count too.
     pub detaches: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{Identity, Latest, OwnIdentity};
+
+    #[test]
+    fn sessions_share_only_what_is_equal_and_keep_their_whole_identities() {
+        let latest = Latest::default();
+        let identities = [("run", 1, "10.5"), ("run", 2, "11.5"), ("next run", 2, "11.5")]
+            .map(|(run, id, start)| Identity::new(run.into(), id, start.into()).in_database("shop"));
+        let own = identities
+            .clone()
+            .map(|identity| OwnIdentity::new(identity, &latest));
+        assert!(Arc::ptr_eq(&own[0].rest, &own[1].rest));
+        assert_eq!(own.map(|own| own.whole()), identities);
+    }
 }

@@ -31,10 +31,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 
 pub use self::holder::Holder;
 use self::holder::Keepers;
+use self::identity::Identity;
 use self::latest::Latest;
 pub use self::link::{ClientLink, End, Link, read_server, send_server};
 pub(crate) use self::names::{SessionNames, check_login, not_read, shown};
@@ -45,12 +47,12 @@ use crate::base::Idle;
 use crate::config::{Configured, Listener, Reader, Section};
 use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::database::{DatabaseRules, Login};
+use crate::decide::rules::verdict::Claims;
 use crate::gate::upstream::{self, Amiss, Conn, Guide, Pool, Search};
 use crate::gate::{Asked, CurrentGate, Gate, Protocol};
 use crate::marks::keeper::Flight;
 use crate::observe::statement::Stated;
 use crate::wire::conversation::Conversation;
-use crate::wire::sql::Names;
 
 /// The protocol of one kind of database. A value is what the dialect remembers of one session.
 pub trait Dialect: Debug + Send + Sync + Sized + 'static {
@@ -193,8 +195,10 @@ pub struct Core {
     spare: Pool,
     /// `upstream`, as the records of sessions name it.
     upstream: Arc<str>,
-    names: Latest<Names>,
+    names: Latest<SessionNames>,
     login: Latest<Arc<Login>>,
+    claims: Latest<Arc<Claims>>,
+    identity: Latest<Arc<Identity>>,
     stated: Latest<Arc<Stated>>,
     why_no_identity: Latest<Arc<str>>,
     /// The log has said why a session has no identity.
@@ -236,6 +240,8 @@ impl<D: Dialect> Protocol for Database<D> {
             upstream: gate.listener.upstream.to_string().into(),
             names: Latest::default(),
             login: Latest::default(),
+            claims: Latest::default(),
+            identity: Latest::default(),
             stated: Latest::default(),
             why_no_identity: Latest::default(),
             has_told_no_proof: AtomicBool::new(false),
@@ -272,15 +278,22 @@ impl<D: Dialect> Protocol for Database<D> {
         // Nothing is in flight during the login: a stop may end the connection at any moment.
         idle.rest();
         let keepers = Keepers::new(current_gate.get().gate.current_keeper.get());
-        let Some(mut session) = Box::pin(log_in::<D>(current_gate, &keepers, socket, peer)).await else {
+        let Some(mut session) = boxed(|| log_in::<D>(current_gate, &keepers, socket, peer)).await else {
             return;
         };
         if !idle.wake() {
             return;
         }
         let end = D::relay(&mut session).await;
-        Box::pin(ending::finish(session, end, &idle)).await;
+        boxed(|| ending::finish(session, end, &idle)).await;
     }
+}
+
+/// Makes and runs a large future outside its caller's stack frame. Each poll of the caller would otherwise probe
+/// the pages that this future needs there.
+#[inline(never)]
+fn boxed<'a, F: Future + Send + 'a>(make: impl FnOnce() -> F) -> BoxFuture<'a, F::Output> {
+    Box::pin(make())
 }
 
 /// The caller boxes this, so that an open session keeps no memory of its login. `None` if the connection has ended.

@@ -14,8 +14,12 @@ use crate::wire::sql::Names;
 use crate::wire::steps::Listed;
 
 /// The gate's names for one session. A reload or another login can change them.
-#[derive(Debug)]
-pub(crate) struct SessionNames {
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SessionNames(Arc<RuleNames>);
+
+/// What the sessions of one rule share.
+#[derive(Debug, Default)]
+struct RuleNames {
     names: Names,
     /// The statements that the session's rule has listed as harmless.
     harmless: Listed,
@@ -25,6 +29,15 @@ pub(crate) struct SessionNames {
     rule: Option<usize>,
 }
 
+/// The harmless statements follow from the rule.
+impl PartialEq for SessionNames {
+    fn eq(&self, SessionNames(other): &SessionNames) -> bool {
+        let own = &self.0;
+        own.rules.ptr_eq(&other.rules)
+            && (own.rule, own.reserved, &own.names) == (other.rule, other.reserved, &other.names)
+    }
+}
+
 impl SessionNames {
     pub fn new<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static str) -> SessionNames {
         let rules = &holder.gate().settings.rules;
@@ -32,34 +45,35 @@ impl SessionNames {
         let of_others = rules.samples().flat_map(DatabaseRule::settings);
         let names = own.chain(of_others.filter(|(name, source)| has_one_purpose(rules, name, source)));
         let usual = usual_names::<D>(holder.is_per_transaction()).iter().copied();
-        let mut names = Names::new(names.map(|(name, _)| name).chain([reserved]).chain(usual));
-        holder.parts().0.names.share(&mut names);
+        let names = Names::new(names.map(|(name, _)| name).chain([reserved]).chain(usual));
         let harmless = holder
             .rule()
             .and_then(|rule| rules.former.harmless.get(rule.index));
-        SessionNames {
+        let mut own = SessionNames(Arc::new(RuleNames {
             harmless: listed(D::WORD, harmless.into_iter().flatten()).unwrap_or_default(),
             names,
             reserved,
             rules: Arc::downgrade(rules),
             rule: holder.rule().map(|rule| rule.index),
-        }
+        }));
+        holder.parts().0.names.share(&mut own);
+        own
     }
 
     /// The names under the session's present rules.
     pub fn of<D: Dialect>(&mut self, holder: &Holder<'_, D>) -> &Names {
-        let is_same = self.rules.as_ptr() == Arc::as_ptr(&holder.gate().settings.rules)
-            && self.rule == holder.rule().map(|rule| rule.index);
+        let is_same = self.0.rules.as_ptr() == Arc::as_ptr(&holder.gate().settings.rules)
+            && self.0.rule == holder.rule().map(|rule| rule.index);
         if !is_same {
-            *self = SessionNames::new(holder, self.reserved);
+            *self = SessionNames::new(holder, self.0.reserved);
         }
-        &self.names
+        &self.0.names
     }
 
     /// The same with the rule's harmless statements.
     pub fn with_harmless<D: Dialect>(&mut self, holder: &Holder<'_, D>) -> (&Names, &Listed) {
         self.of(holder);
-        (&self.names, &self.harmless)
+        (&self.0.names, &self.0.harmless)
     }
 }
 
@@ -70,7 +84,8 @@ pub(crate) fn check_login<D: Dialect>(holder: &Holder<'_, D>, reserved: &'static
     let Some(rule) = holder.rule().filter(|rule| !rule.fences.is_empty()) else {
         return Ok(());
     };
-    let (names, login) = (SessionNames::new(holder, reserved).names, holder.login());
+    let mut names = SessionNames::new(holder, reserved);
+    let (names, login) = (names.of(holder), holder.login());
     let is_read = |name: &[u8]| {
         rule.settings()
             .any(|(read, _)| name.eq_ignore_ascii_case(read.as_bytes()))

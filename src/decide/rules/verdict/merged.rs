@@ -44,7 +44,7 @@ impl Merged<'_> {
 }
 
 /// A [`Merged`] without its name, and with what further merges need.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub(super) struct Terms {
     token: Option<Token>,
     /// The highest token that came.
@@ -172,7 +172,7 @@ impl Missing {
 }
 
 /// The resources of one request, each with its merged claim.
-#[derive(Debug, Default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub(super) struct Resources {
     /// All names, one after the other.
     names: String,

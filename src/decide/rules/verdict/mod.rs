@@ -64,7 +64,7 @@ pub(crate) struct Observer {
 }
 
 /// All that the rules have found in one request. The buffers are used again for each request.
-#[derive(Debug, Default)]
+#[derive(Clone, PartialEq, Debug, Default)]
 pub(crate) struct Claims {
     resources: Resources,
     /// The gravest objection that refuses the request.

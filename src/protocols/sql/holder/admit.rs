@@ -43,7 +43,8 @@ impl<'k, D: Dialect> Holder<'k, D> {
         {
             return Err(self.cut(watch.cut()).into());
         }
-        self.watch.get_or_insert_with(|| SessionWatch::of(&flight));
+        self.watch
+            .get_or_insert_with(|| Box::new(SessionWatch::of(&flight)));
         Ok(flight.settles_after(self.gate().listener.upstream.settle_after))
     }
 

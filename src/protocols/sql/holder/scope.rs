@@ -74,9 +74,10 @@ impl<D: Dialect> Holder<'_, D> {
         Arc::make_mut(&mut self.login).database = database;
     }
 
-    /// The connections of a pool have the same login between their transactions.
+    /// The connections of a pool have the same login between their transactions, and so the same claims.
     pub(in crate::protocols::sql) fn share_login(&mut self) -> &Arc<Login> {
         self.serving.core.login.share(&mut self.login);
+        self.serving.core.claims.share(&mut self.claims);
         &self.login
     }
 

@@ -72,7 +72,7 @@ impl ServerRun {
         let own = holder.proof_state.own.as_ref().and_then(|own| own.as_ref().ok());
         ServerRun {
             url: conn.same_server(&holder.gate().listener.upstream).url,
-            run: own.map(|own| own.run.clone()),
+            run: own.map(|own| own.whole().run),
         }
     }
 

@@ -3,6 +3,8 @@
 //! A user variable outlasts its transaction, and the guard would take it for a fence. So the gate clears what is left
 //! before the next work. Usually the next transaction has set the same variables by then, and that costs nothing.
 
+use smallvec::SmallVec;
+
 use crate::wire::sql::Names;
 use crate::wire::steps::{Message, Step};
 
@@ -10,11 +12,14 @@ use crate::wire::steps::{Message, Step};
 #[derive(Debug, Default)]
 pub(super) struct ServerVariables(Vec<Variable>);
 
+/// The usual names, tokens and resources are short, and need no allocation.
+type Text = SmallVec<[u8; 16]>;
+
 #[derive(Debug)]
 struct Variable {
-    name: Vec<u8>,
+    name: Text,
     /// The server has this value or null. `None` if it may have any.
-    value: Option<Vec<u8>>,
+    value: Option<Text>,
     /// The last command replaces another value, unless it fails.
     is_changing: bool,
 }
@@ -66,7 +71,7 @@ impl ServerVariables {
     }
 
     fn set(&mut self, name: &[u8], value: Option<&[u8]>) {
-        let value = value.map(<[u8]>::to_vec);
+        let value = value.map(Text::from_slice);
         match self
             .0
             .iter_mut()
@@ -80,7 +85,7 @@ impl ServerVariables {
                 // A session has one or two, and keeps them while it is idle.
                 self.0.reserve_exact(1);
                 self.0.push(Variable {
-                    name: name.to_vec(),
+                    name: Text::from_slice(name),
                     value,
                     is_changing: false,
                 });
@@ -103,6 +108,6 @@ impl Variable {
 
     fn is_among(&self, presented: &[(Vec<u8>, Vec<u8>)]) -> bool {
         let mut all = presented.iter();
-        all.any(|(name, value)| self.name.eq_ignore_ascii_case(name) && self.value.as_ref() == Some(value))
+        all.any(|(name, value)| self.name.eq_ignore_ascii_case(name) && self.value.as_deref() == Some(value))
     }
 }

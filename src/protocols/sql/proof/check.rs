@@ -21,13 +21,14 @@ use crate::net::Stream;
 use crate::observe::paced;
 use crate::protocols::sql::Dialect;
 use crate::protocols::sql::holder::Holder;
+use crate::protocols::sql::identity::OwnIdentity;
 use crate::protocols::sql::link::End;
 
 impl ProofState {
     /// The session's identity for its record. The first connection without one says why in the log.
     pub(super) fn identity<D: Dialect>(holder: &Holder<'_, D>) -> Option<Identity> {
         let why = match holder.proof_state.own.as_ref()? {
-            Ok(identity) => return Some(Identity::clone(identity)),
+            Ok(own) => return Some(own.whole()),
             Err(why) => why,
         };
         if !holder.parts().0.has_told_no_proof.swap(true, Ordering::Relaxed) {
@@ -66,20 +67,24 @@ pub(super) async fn identify<D: SessionQueries>(
             return Ok(Err(why.into()));
         }
         let own = match D::identify(conn).await {
-            Ok(own) => Ok(Box::new(Identity {
+            Ok(own) => Ok(Identity {
                 server,
                 address,
                 ..own
-            })),
+            }),
             Err(unanswered) => Err(unanswered.into_reason()?),
         };
         conn.tidy().await.map(|()| own)
     };
-    let mut own = holder.in_time(asking).await?;
-    if let Err(why) = &mut own {
-        holder.parts().0.why_no_identity.share(why);
-    }
-    holder.proof_state.own = Some(own);
+    let own = holder.in_time(asking).await?;
+    let core = holder.parts().0;
+    holder.proof_state.own = Some(match own {
+        Ok(identity) => Ok(OwnIdentity::new(identity, &core.identity)),
+        Err(mut why) => {
+            core.why_no_identity.share(&mut why);
+            Err(why)
+        }
+    });
     Ok(())
 }
 
@@ -180,7 +185,9 @@ impl SessionCheck {
             keeper: Arc::clone(keeper),
             upstream: gate.listener.upstream.to_string(),
             checker: Checker::at(gate.listener.upstream.to_string()),
-            own: own.unwrap_or_else(|| Err(NOT_ASKED.into())).map(|own| *own),
+            own: own
+                .unwrap_or_else(|| Err(NOT_ASKED.into()))
+                .map(|own| own.whole()),
             cover: holder.cover(),
             resources: claims.all().map(|claim| claim.resource.to_owned()).collect(),
             patience: gate.settings.response_timeout,

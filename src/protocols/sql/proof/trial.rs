@@ -27,7 +27,7 @@ pub(crate) async fn try_rights<D: SessionQueries>(
         _ if D::has_user(&holder.gate().settings.options) => by_own_user(holder).await,
         (Some(Ok(own)), _) => {
             holder
-                .in_time(async { Ok(by_client::<D>(conn, own).await) })
+                .in_time(async { Ok(by_client::<D>(conn, &own.whole()).await) })
                 .await?
         }
     });

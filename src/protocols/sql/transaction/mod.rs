@@ -285,7 +285,8 @@ impl<C: Conversation> Transactions<C> {
             ..
         } = &mut *session;
         let before = link.client.inbox.len();
-        match dialect.next_move(&mut self.transaction, holder, link, len)? {
+        let next = dialect.next_move(&mut self.transaction, holder, link, len)?;
+        match next {
             // The dialect has rewritten the message.
             _ if link.client.inbox.len() != before => return Ok(true),
             Move::Incomplete => {
