@@ -73,6 +73,11 @@ fn set_that_cannot_take_effect_ends_the_session_before_it_runs() {
             "set_config",
         ),
         (
+            r#"SELECT U&"s\0065t_config"('fencegate.token', '33', false)"#,
+            "set_config",
+        ),
+        ("SELECT SeT_config('fencegate.token', '33', false)", "set_config"),
+        (
             "SELECT set_config('fence' || 'gate.token', '33', false)",
             "set_config",
         ),
