@@ -1,6 +1,8 @@
 //! The few statements that a gate has to know if a token belongs to a transaction: transaction control, settings,
 //! and a list of whole statements that change nothing. Every other statement is [`Step::Work`], and is not parsed.
 
+use std::sync::Arc;
+
 use smallvec::SmallVec;
 
 /// What a message of a client does.
@@ -30,6 +32,8 @@ pub(crate) enum Step {
     Setting,
     /// It changes no data, but the transaction takes its snapshot.
     Read,
+    /// The same, if the rule still lists this entry. A prepared statement can outlast the rule under which it was read.
+    Listed(Arc<[Item]>),
     /// It gives a setting or a variable a value.
     Sets(Set),
     /// It may do anything. What follows it was not read.
@@ -211,7 +215,7 @@ pub(super) fn blank_markers(
 
 /// Whole statements that need no token.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Listed(Vec<Vec<Item>>);
+pub(crate) struct Listed(Vec<Arc<[Item]>>);
 
 impl Listed {
     /// `None` if a text is not one statement that could be known. `lexer` makes a lexer for each of them.
@@ -222,7 +226,7 @@ impl Listed {
         let mut all = Vec::new();
         for (index, text) in texts.into_iter().enumerate() {
             let unknown = each_statement(text.as_bytes(), lexer(), |items, _| {
-                all.push(without_alias(items).to_vec());
+                all.push(without_alias(items).into());
                 true
             });
             if unknown.is_some() || all.len() != index + 1 {
@@ -232,8 +236,22 @@ impl Listed {
         Some(Listed(all))
     }
 
-    /// A parameter in a listed statement stands for any string, number or parameter.
     pub(super) fn has(&self, items: &[Item]) -> bool {
+        self.entry(without_alias(items)).is_some()
+    }
+
+    /// The step of a statement that is listed.
+    pub(super) fn step(&self, items: &[Item]) -> Option<Step> {
+        self.entry(without_alias(items)).cloned().map(Step::Listed)
+    }
+
+    /// Whether all statements are listed that the entry of a [`Step::Listed`] stands for.
+    pub fn covers(&self, entry: &[Item]) -> bool {
+        self.entry(entry).is_some()
+    }
+
+    /// A parameter in an entry stands for any string, number or parameter.
+    fn entry(&self, items: &[Item]) -> Option<&Arc<[Item]>> {
         let fits = |(listed, item): (&Item, &Item)| match listed.kind {
             Kind::Parameter => matches!(
                 item.kind,
@@ -241,9 +259,8 @@ impl Listed {
             ),
             kind => listed == item && !matches!(kind, Kind::LongText | Kind::Odd),
         };
-        let items = without_alias(items);
         let mut all = self.0.iter();
-        all.any(|listed| listed.len() == items.len() && listed.iter().zip(items).all(fits))
+        all.find(|listed| listed.len() == items.len() && listed.iter().zip(items).all(fits))
     }
 }
 

@@ -6,6 +6,7 @@ use crate::databases::database::{Database, fails, insert};
 for_both!(
     missing_token_names_the_statement_without_its_literals,
     missing_token_names_a_statement_that_was_prepared_earlier,
+    prepared_statement_needs_a_token_once_a_reload_has_taken_it_from_the_list,
     guard_passes_only_where_the_transaction_is_fenced,
     guard_in_a_value_stays_as_it_is,
 );
@@ -68,6 +69,34 @@ fn missing_token_names_a_statement_that_was_prepared_earlier(db: &Database) {
         client.write(&first);
     }
     fails(client.answer(), "; refused: DELETE FROM latch WHERE n = ?");
+}
+
+fn prepared_statement_needs_a_token_once_a_reload_has_taken_it_from_the_list(db: &Database) {
+    let [dropped, kept] = db.pick(["SELECT n FROM latch", "SELECT 2"], ["DO 1", "DO 2"]);
+    let listing = |sqls: &[&str]| db.pooled_setup(&format!("harmless_statements: {sqls:?}"));
+    let mut gate = listing(&[dropped, kept]).start(db.port);
+    let mut client = db.login(gate.port).open();
+    let [run_dropped, run_kept] = [("a", dropped), ("b", kept)].map(|(name, sql)| {
+        if !db.pick(true, false) {
+            return client.prepare(sql).unwrap();
+        }
+        let parse = message(b'P', format!("{name}\0{sql}\0\0\0"));
+        client.write(&parse).write(SYNC).answer().unwrap();
+        [&message(b'B', format!("\0{name}\0\0\0\0\0\0\0")), EXECUTE, SYNC].concat()
+    });
+    client.write(&run_dropped).answer().unwrap();
+
+    gate.setup = listing(&[kept]);
+    gate.reload();
+    db.refuses(client.write(&run_dropped).answer(), "missing-token");
+    client.write(&run_kept).answer().unwrap();
+    client.run(&format!("BEGIN; {}", db.present("a", 34)));
+    client.write(&run_dropped).answer().unwrap();
+    client.run("COMMIT");
+
+    gate.setup = listing(&[kept, dropped]);
+    gate.reload();
+    client.write(&run_dropped).answer().unwrap();
 }
 
 #[test]

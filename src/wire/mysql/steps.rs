@@ -102,7 +102,7 @@ fn statement(items: &[Item], more: &Listed) -> Option<Vec<Step>> {
     };
     known
         .or_else(|| HARMLESS.has(items).then(Vec::new))
-        .or_else(|| more.has(items).then(|| vec![Step::Read]))
+        .or_else(|| Some(vec![more.step(items)?]))
 }
 
 /// The statement behind `SET STATEMENT max_statement_time = 2 FOR`, which MariaDB's drivers send for a timeout.

@@ -82,7 +82,9 @@ fn statement(items: &[Item], more: &Listed) -> Option<Vec<Step>> {
         b"select" => set_configs(rest),
         _ => None,
     };
-    known.or_else(|| (HARMLESS.has(items) || more.has(items)).then(|| vec![Step::Read]))
+    known
+        .or_else(|| HARMLESS.has(items).then(|| vec![Step::Read]))
+        .or_else(|| Some(vec![more.step(items)?]))
 }
 
 /// What follows `COMMIT` or `ROLLBACK`.

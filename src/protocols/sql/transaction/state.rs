@@ -151,8 +151,8 @@ impl Transaction {
                 &[Step::Work]
             }
             Message::Prepares(steps) => {
-                past.has_snapshot |=
-                    D::PREPARING_READS && steps.iter().any(|step| matches!(step, Step::Read | Step::Work));
+                let reads = |step: &Step| matches!(step, Step::Read | Step::Listed(_) | Step::Work);
+                past.has_snapshot |= D::PREPARING_READS && steps.iter().any(reads);
                 &[]
             }
             Message::Nothing => &[],
@@ -163,7 +163,8 @@ impl Transaction {
                 Step::Commit | Step::Rollback => self.is_open = false,
                 Step::ImplicitCommit => {}
                 Step::Setting => past.trace = past.trace.max(Trace::Settings),
-                Step::Read => (past.has_snapshot, past.trace) = (true, Trace::Read),
+                Step::Listed(entry) if !self.known(holder).1.covers(entry) => works = true,
+                Step::Read | Step::Listed(_) => (past.has_snapshot, past.trace) = (true, Trace::Read),
                 Step::Sets(set) => {
                     match self.present(holder, set) {
                         Err(refusal) if !self.is_open => {
