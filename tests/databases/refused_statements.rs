@@ -72,7 +72,7 @@ fn missing_token_names_a_statement_that_was_prepared_earlier(db: &Database) {
 }
 
 fn prepared_statement_needs_a_token_once_a_reload_has_taken_it_from_the_list(db: &Database) {
-    let [dropped, kept] = db.pick(["SELECT n FROM latch", "SELECT 2"], ["DO 1", "DO 2"]);
+    let [dropped, kept] = db.pick(["SELECT n FROM latch", "SELECT 2"], ["DO 7", "DO 8"]);
     let listing = |sqls: &[&str]| db.pooled_setup(&format!("harmless_statements: {sqls:?}"));
     let mut gate = listing(&[dropped, kept]).start(db.port);
     let mut client = db.login(gate.port).open();
