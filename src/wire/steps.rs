@@ -32,7 +32,7 @@ pub(crate) enum Step {
     Setting,
     /// It changes no data, but the transaction takes its snapshot.
     Read,
-    /// The same, if the rule still lists this entry. A prepared statement can outlast the rule under which it was read.
+    /// Like `Read` while the rule lists this entry, and else like `Work`. A prepared statement can outlast a reload.
     Listed(Arc<[Item]>),
     /// It gives a setting or a variable a value.
     Sets(Set),
@@ -245,7 +245,7 @@ impl Listed {
         self.entry(without_alias(items)).cloned().map(Step::Listed)
     }
 
-    /// Whether all statements are listed that the entry of a [`Step::Listed`] stands for.
+    /// Whether this list has the entry of a [`Step::Listed`], or a more general one.
     pub fn covers(&self, entry: &[Item]) -> bool {
         self.entry(entry).is_some()
     }

@@ -285,6 +285,7 @@ impl<C: Conversation> Transactions<C> {
             ..
         } = &mut *session;
         let before = link.client.inbox.len();
+        // Inside the `match`, the result of `?` would take room in the future of each idle session.
         let next = dialect.next_move(&mut self.transaction, holder, link, len)?;
         match next {
             // The dialect has rewritten the message.
