@@ -113,7 +113,7 @@ def etcd_keys(port, prefix):
     """The cluster's id, and the keys below `prefix` that outlast their writer: those without a lease."""
     key, end = (base64.b64encode(text.encode()).decode() for text in [prefix, prefix + "~"])
     found = json.loads(ask(port, "POST", "/v3/kv/range", body={"key": key, "range_end": end}).text)
-    lasting = [[one["key"], one["value"]] for one in found["kvs"] if "lease" not in one]
+    lasting = [[one["key"], one.get("value", "")] for one in found["kvs"] if "lease" not in one]
     return int(found["header"]["cluster_id"]), [[base64.b64decode(text).decode() for text in one] for one in lasting]
 
 
