@@ -8,10 +8,12 @@
 mod absence;
 mod accepting;
 mod caught;
+mod driver;
 mod finishing;
 mod handshake;
 mod http;
 mod lib_pq;
+mod local_tls;
 mod login;
 mod mysql;
 mod nodes;

@@ -198,6 +198,12 @@ impl Stream {
         self.tcp_socket()?.peer_addr().ok()
     }
 
+    /// Whether it is a Unix socket, or its peer has a loopback address.
+    pub(crate) fn is_local(&self) -> bool {
+        let is_loopback = |peer: SocketAddr| peer.ip().to_canonical().is_loopback();
+        matches!(self.io, Io::Unix(_)) || self.peer_address().is_some_and(is_loopback)
+    }
+
     /// The address to which the peer has connected; `None` for a Unix socket.
     pub(crate) fn local_address(&self) -> Option<SocketAddr> {
         self.tcp_socket()?.local_addr().ok()

@@ -12,7 +12,7 @@ use crate::harness::gate::{Gate, fences, is_long_run, program};
 use crate::harness::locks::zookeeper::SMALL_JVM;
 use crate::harness::locks::{PASSWORD, oracle_program};
 use crate::harness::pages::at;
-use crate::harness::programs::with_clients;
+use crate::harness::programs::{mariadb_11, with_clients};
 
 #[test]
 fn mysql_client_logs_in_under_hold() {
@@ -29,6 +29,19 @@ fn mysql_client_logs_in_under_hold() {
         for options in ["", "--get-server-public-key"] {
             assert_eq!(job(options).unwrap(), account(db));
         }
+    });
+}
+
+#[test]
+fn client_of_mariadb_11_logs_in_under_hold() {
+    let Some(client) = mariadb_11() else { return };
+    at_each_gate(|db, gate, _| {
+        let job = |password: &str| {
+            let script = format!("{PORT}; {client} -h127.0.0.1 -P$port -u$USER -p{password} -e '{WHO}' 2>&1");
+            under_hold(db, gate, "mysql://GATE", &script)
+        };
+        fails(job("wrong"), "Access denied");
+        assert_eq!(job(PASSWORD).unwrap(), account(db));
     });
 }
 

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::backends::run;
-use super::skips::{end_without, skip_without_conda};
+use super::skips::{CANNOT_RUN, end_without, skip_without_conda};
 
 /// Returns its argument: the path of a file, or the name of a program in `PATH`. Without that file, the test ends.
 #[track_caller]
@@ -58,6 +58,25 @@ pub fn has_from_conda(files: &[&str]) -> bool {
     };
     skip_without_conda(missing);
     false
+}
+
+/// The shell's words for a client of MariaDB 11.4 or newer. Without one, this says that the test is skipped.
+#[track_caller]
+pub fn mariadb_11() -> Option<String> {
+    installed("mariadb");
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/harness/mariadb_11.py");
+    let client = format!("'{}' '{script}' '{}'", python(), env!("CARGO_TARGET_TMPDIR"));
+    if run(Command::new("sh").args(["-c", &format!("{client} --version")])).code == Some(CANNOT_RUN) {
+        skip_without_conda("MariaDB's Connector/C 3.4");
+        return None;
+    }
+    Some(client)
+}
+
+/// Whether apt could install it.
+pub fn has_package(name: &str) -> bool {
+    let shown = Command::new("apt-cache").args(["show", name]).output();
+    shown.is_ok_and(|shown| !shown.stdout.is_empty())
 }
 
 pub fn in_path(name: &str) -> Option<PathBuf> {

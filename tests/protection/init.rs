@@ -6,10 +6,18 @@ use super::{Job, on_several_hosts};
 use crate::harness::backends::{free_port, run};
 use crate::harness::gate::{self, Pki, Setup, start_with};
 use crate::harness::locks::{Database, PASSWORD, Service};
+use crate::harness::programs::mariadb_11;
 
 #[test]
 fn the_printed_steps_protect_mariadb_and_webdav() {
     on_several_hosts("init.py", "mariadb_and_webdav");
+}
+
+#[test]
+fn a_client_of_mariadb_11_gets_tls_on_a_safe_way_and_else_the_cure() {
+    if mariadb_11().is_some() {
+        on_several_hosts("mariadb_tls.py", "each_way");
+    }
 }
 
 #[test]

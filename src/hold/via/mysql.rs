@@ -1,8 +1,9 @@
 //! MySQL and MariaDB: adds the token as a connection attribute to the login, and to each `COM_CHANGE_USER`, and
-//! finds the gate's errors among the answers. The local side has no TLS. The gate offers no compression.
+//! finds the gate's errors among the answers. The gate offers no compression.
 
 mod answers;
 mod commands;
+mod tls_offer;
 
 use std::io;
 use std::time::Duration;
@@ -12,13 +13,14 @@ use tokio::time::timeout;
 
 use self::answers::Answers;
 use self::commands::{Commands, Kind, Note};
+use self::tls_offer::TlsOffer;
 use super::login::changes;
 use super::one_way::{Broken, OneWay, START_BYTES};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
 use super::relay::{Dialect, relay};
 use super::session::Session;
 use super::sql::{self, Prepared};
-use super::{Port, absence, waits};
+use super::{Port, absence, local_tls, waits};
 use crate::base::percent;
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
@@ -37,7 +39,9 @@ struct Handshake {
     /// The next sequence number on the client's side.
     sequence: u8,
     login: Option<LoginPacket>,
+    /// On the gate's side.
     has_tls: bool,
+    has_client_tls: bool,
     has_token: bool,
     prepared: Mutex<Prepared>,
 }
@@ -176,9 +180,10 @@ impl Handshake {
         }
         let greeting = Greeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;
         self.has_tls = place.uses_tls(greeting.offers_tls())?;
-        let mut login = self.greet(client, &greeting).await.inspect_err(|why| {
+        let offer = TlsOffer::choose((client, &gate), port, place, self.has_tls).await;
+        let mut login = self.greet(client, &greeting, offer).await.inspect_err(|why| {
             if matches!(why, NotOpened::ClientLeft) {
-                port.warn_of_tls("a client has left before its login, perhaps because it insists on TLS");
+                port.warnings.once(LEFT_EARLY, offer.advice());
             }
         })?;
         self.has_token = port.term.settle().await?.is_some();
@@ -197,7 +202,8 @@ impl Handshake {
             gate = Link::new(place.start_tls(gate.stream).await?);
         }
         self.send_gate(&mut gate, &login.to_payload(self.has_tls)).await?;
-        let switch = switch_to_key(&login).filter(|_| place.tls_mode != Mode::Disable);
+        let switch =
+            switch_to_key(&login).filter(|_| place.tls_mode != Mode::Disable && !self.has_client_tls);
         self.login = Some(login);
         let checking = self.relay_password_check((client, &mut gate), session, switch);
         waits::during(port, LOGIN, database, checking).await?;
@@ -240,11 +246,22 @@ impl Handshake {
         Some(login.to_payload(self.has_tls))
     }
 
-    async fn greet(&mut self, client: &mut Link, greeting: &Greeting) -> Result<LoginPacket, NotOpened> {
-        self.send_client(client, &greeting.to_payload(false)).await?;
-        let payload = self.read_client(client).await?;
+    async fn greet(
+        &mut self,
+        client: &mut Link,
+        greeting: &Greeting,
+        offer: TlsOffer,
+    ) -> Result<LoginPacket, NotOpened> {
+        self.send_client(client, &greeting.to_payload(offer == TlsOffer::Made))
+            .await?;
+        let mut payload = self.read_client(client).await?;
         if LoginPacket::asks_for_tls(&payload) {
-            return Err(Malformed(super::NO_TLS).into());
+            if offer != TlsOffer::Made {
+                return Err(Malformed(offer.advice()).into());
+            }
+            local_tls::accept(client).await.map_err(client_left)?;
+            self.has_client_tls = true;
+            payload = self.read_client(client).await?;
         }
         Ok(LoginPacket::parse(&payload, greeting)?)
     }
@@ -307,12 +324,10 @@ impl Handshake {
         client.send(&bytes).await.map_err(client_left)
     }
 
-    /// Sends the client's last packet. Its number is higher by one if the gate has also got a request for TLS.
+    /// Sends the client's last packet. On each side, a request for TLS has taken one number.
     async fn send_gate(&self, gate: &mut Link, payload: &[u8]) -> io::Result<()> {
-        let sequence = match gate.stream.secured() {
-            Some(_) => self.sequence,
-            None => self.sequence.wrapping_sub(1),
-        };
+        let without_tls = self.sequence.wrapping_sub(1 + u8::from(self.has_client_tls));
+        let sequence = without_tls.wrapping_add(self.has_tls.into());
         gate.send(&packet(sequence, payload)).await
     }
 }
@@ -383,6 +398,7 @@ async fn read(from: &mut Link) -> io::Result<Vec<u8>> {
     Ok(from.take(HEADER + len).await?.split_off(HEADER))
 }
 
+const LEFT_EARLY: &str = "a client has left before its login, perhaps because it insists on TLS: ";
 const LOGIN: &str = "the login";
 const SHA256_ASKS_FOR_KEY: [u8; 1] = [1];
 /// The gate closes the connection right behind its error.

@@ -117,6 +117,19 @@ pub(super) fn program(peer: SocketAddr, port: u16) -> Option<fs::File> {
     inspect(id, || fs::File::open(format!("/proc/{id}/exe"))).ok()
 }
 
+/// The client's program and libraries with one of these words in their paths, if the client is a process of the job.
+pub(super) fn mapped_code(peer: SocketAddr, port: u16, words: &[&str]) -> Option<Vec<fs::File>> {
+    let id = process_of_job(peer, port)?;
+    let maps = inspect(id, || fs::read(format!("/proc/{id}/maps"))).ok()?;
+    let maps = String::from_utf8_lossy(&maps);
+    let code = maps.lines().filter(|line| line.contains(" r-xp "));
+    // After an upgrade, the new file stands for the deleted one.
+    let paths = code.filter_map(|line| Some(line.split_once('/')?.1.trim_end_matches(" (deleted)")));
+    let wanted = paths.filter(|path| words.iter().any(|word| path.contains(word)));
+    let open = |path| inspect(id, || fs::File::open(format!("/proc/{id}/root/{path}"))).ok();
+    Some(wanted.filter_map(open).collect())
+}
+
 /// The client's command line, if the client is a process of the job.
 pub(super) fn command_line(peer: SocketAddr, port: u16) -> Option<Vec<u8>> {
     let line = fs::read(format!("/proc/{}/cmdline", process_of_job(peer, port)?));

@@ -34,7 +34,8 @@ pub async fn convert(
 ) -> Result<Vec<u8>, End> {
     let stream = server.stream();
     let takes_clear_text = stream.secured().is_some() || stream.peer_address().is_none();
-    let has_tls = client.stream.secured().is_some();
+    // A client's TLS may end at `fencegate hold`, if that runs on this host.
+    let may_have_tls = client.stream.secured().is_some() || client.stream.is_local();
     match (takes_clear_text, answer == ASKS_FOR_KEY, is_encrypted(&answer)) {
         (true, true, _) => {
             send_own_key(packets, client).await?;
@@ -42,7 +43,7 @@ pub async fn convert(
         }
         (true, _, true) => Ok(decrypt(answer, nonce).await),
         // Through `fencegate hold`, a client without TLS arrives inside TLS. So not every answer is clear text.
-        (false, false, false) if has_tls => {
+        (false, false, false) if may_have_tls => {
             encrypt_for_server(packets, (client, server), &mixed(&answer, nonce)).await
         }
         _ => Ok(answer),

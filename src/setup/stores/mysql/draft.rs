@@ -1,6 +1,7 @@
 //! MySQL and MariaDB. An account is a user at certain hosts, so the gate's host must have the same one as the job's.
 
 use std::io;
+use std::net::SocketAddr;
 
 use super::direct::judge_grant;
 use super::facts::Facts;
@@ -34,6 +35,10 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
     for (account, facts) in accounts.iter().zip(&facts) {
         account.add_steps(draft, (&name, &listener), facts.product.as_deref());
     }
+    // Without a login, the product is unknown.
+    if facts[0].is_mariadb() || facts[0].product.is_none() {
+        note_skip_ssl(draft, &listener);
+    }
     add_lock_down(draft, &accounts, &facts).await?;
     if !draft.wishes.guards.is_empty() {
         add_guards(draft, first, &facts[0], &listener).await?;
@@ -62,6 +67,20 @@ fn add_listener(
     let keys = keys.and(yaml! { upstream: first.upstream(draft, &name, "")?, rules: rules });
     let address = draft.listener(&name, 3307, keys);
     Ok((name, address))
+}
+
+/// These clients insist on TLS. `hold` offers it under `--via`, if the listener has TLS or a loopback address.
+fn note_skip_ssl(draft: &mut Draft, listener: &str) {
+    let is_job = draft.wishes.guards.is_empty();
+    let is_loopback = listener.parse().is_ok_and(|at: SocketAddr| at.ip().is_loopback());
+    let when = match (is_job, draft.tls.is_some()) {
+        (true, has_tls) if has_tls || is_loopback => " if you use --catch in place of --via",
+        (_, false) => ", because the listener has no TLS",
+        (_, true) => return,
+    };
+    draft.steps.note(format!(
+        "The clients of MariaDB 11.4 or newer need --skip-ssl{when}."
+    ));
 }
 
 fn fence(draft: &Draft, resource: &str) -> Yaml {
@@ -109,10 +128,10 @@ async fn add_guards(
     listener: &str,
 ) -> io::Result<()> {
     let program = if facts.is_mariadb() { "mariadb" } else { "mysql" };
-    let tls = if draft.tls.is_some() && program == "mariadb" {
-        " --ssl"
-    } else {
-        ""
+    let tls = match (facts.is_mariadb(), &draft.tls) {
+        (true, Some(_)) => " --ssl",
+        (true, None) => " --skip-ssl",
+        (false, _) => "",
     };
     draft.install_guards(program, listener, |host, port| {
         format!(
