@@ -1,9 +1,10 @@
-# Sums up the output of test programs, and ends with 'N passed, N failed'. It fails if no test has run.
+# Sums up the output of test programs, and ends with 'N passed, N failed, N skipped'. It fails if no test has run.
 #
 # Cargo counts a test that has found out that it can't run as passed. This sum doesn't.
 
 /^skipped test / && !said[$3]++ {
-    print
+    reason = substr($0, index($0, ": ") + 2)
+    if (!count[reason]++) reasons[++kinds] = reason
     skipped++
 }
 
@@ -16,7 +17,8 @@
 }
 
 END {
-    printf "%d skipped, %d long ones not run\n", skipped, long
-    printf "%d passed, %d failed\n", passed - skipped, failed
+    for (i = 1; i <= kinds; i++) printf "%5d skipped: %s\n", count[reasons[i]], reasons[i]
+    printf "%d long ones not run\n", long
+    printf "%d passed, %d failed, %d skipped\n", passed - skipped, failed, skipped
     exit passed == 0
 }

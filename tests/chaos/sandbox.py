@@ -26,7 +26,8 @@ _TRIAL = f"""mount -t tmpfs chaos {SCRATCH} && ip netns add trial && ip link add
     ip link add name trial type veth && nft add table inet trial && unshare --map-user=1 true"""
 
 # A server refuses to run as root, or changes its user. With this prefix it is another user, and owns the same files.
-NOT_AS_ROOT = ["unshare", "--map-user=1000", "--map-group=1000"]
+# PostgreSQL looks the user up. Every distribution has an account 1, as `daemon` or `bin`.
+NOT_AS_ROOT = ["unshare", "--map-user=1", "--map-group=1"]
 
 
 def obstacle(programs: Iterable[str]) -> str | None:
@@ -37,7 +38,7 @@ def obstacle(programs: Iterable[str]) -> str | None:
     trial = subprocess.run([*_ENTER, "sh", "-c", _TRIAL], capture_output=True, text=True, check=False)
     if trial.returncode != 0:
         said = " ".join(trial.stderr.split())
-        return f"this machine allows no user and network namespaces with nftables ({said}). Use a virtual machine"
+        return f"this machine allows no user and network namespaces with nftables ({said}). Allow them, as contributing/testing.md says, or use a virtual machine"
     return None
 
 

@@ -112,7 +112,7 @@ attempt('10.0.0.5')
     let allowed = run(unshare().args(["-rn", installed("/usr/sbin/nft"), "add table inet empty"]));
     if allowed.code != Some(0) {
         // Many containers forbid this.
-        return crate::harness::skip(&format!("no nftables in a network namespace: {}", allowed.err));
+        return crate::harness::skips::skip_without_namespaces("unshare -rn nft add table inet empty");
     }
     fs::write(folder.path().join("rules"), recipe("nftables", GATE)).unwrap();
     let output = run(unshare()

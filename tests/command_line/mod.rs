@@ -26,6 +26,7 @@ mod running_gate;
 mod schema;
 mod scripts;
 mod service;
+mod setup;
 mod spellings;
 mod stale_holder;
 mod statements;

@@ -61,7 +61,7 @@ fn each_command_reads_urls_as_the_release_did() {
         .arg(program());
     let reading = reading.output().unwrap();
     if reading.status.code() == Some(77) {
-        return crate::harness::skip("`unshare -rn` doesn't work here");
+        return crate::harness::skips::skip_without_namespaces("unshare -rn");
     }
     assert!(
         reading.status.success(),

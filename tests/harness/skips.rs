@@ -31,6 +31,13 @@ pub fn skip_without_conda(part: &str) {
     skip(&reason);
 }
 
+/// Like [`skip`], if this command of `unshare` has failed.
+pub fn skip_without_namespaces(command: &str) {
+    skip(&format!(
+        "`{command}` fails here. Allow user namespaces, as contributing/testing.md says, or use a virtual machine"
+    ));
+}
+
 /// Ends the calling test, because a part is missing that `.ci/setup` always installs.
 #[track_caller]
 pub fn end_without(part: &str) -> ! {

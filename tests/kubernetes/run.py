@@ -33,7 +33,7 @@ def enter(arguments):
         if call(*sandbox, "sh", "-c", trial, check=False).returncode == 0:
             command = [*sandbox, sys.executable, "-B", __file__, *arguments]
             return subprocess.run(command, stdin=subprocess.DEVNULL, check=False).returncode
-    print("this machine allows no user and network namespaces. Use a virtual machine")
+    print("this machine allows no user and network namespaces. Allow them, as contributing/testing.md says, or use a virtual machine")
     return SKIPPED
 
 

@@ -87,7 +87,7 @@ fn has_namespaces() -> bool {
         .output();
     let works = tried.unwrap().status.success();
     if !works {
-        crate::harness::skip("`unshare -rpf` doesn't work here");
+        crate::harness::skips::skip_without_namespaces("unshare -rpf");
     }
     works
 }

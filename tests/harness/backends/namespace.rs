@@ -25,7 +25,7 @@ impl Namespace {
         };
         let allowed = run(unshare().args([installed("/usr/sbin/nft"), "add table inet empty"]));
         if allowed.code != Some(0) {
-            return crate::harness::skip(&format!("no nftables in a network namespace: {}", allowed.err));
+            return crate::harness::skips::skip_without_namespaces("unshare -rn nft add table inet empty");
         }
         let thread = std::thread::current();
         let name = thread.name().expect("a test's thread has the name of the test");

@@ -37,7 +37,7 @@ fn rotation(cluster: &Kubernetes) {
         .status()
         .is_ok_and(|status| status.success())
     {
-        return crate::harness::skip("mount namespaces are not allowed here");
+        return crate::harness::skips::skip_without_namespaces("unshare -rm");
     }
     let folder = tempfile::tempdir().unwrap();
     let [old, new] = ["old", "new"].map(|name| {

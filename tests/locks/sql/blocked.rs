@@ -10,6 +10,8 @@ use crate::harness::backends::installed;
 use crate::harness::locks::{Database, Kind, PASSWORD};
 use crate::harness::poll::poll;
 use crate::harness::processes::send_signal;
+use crate::harness::programs::{has_package, in_path};
+use crate::harness::skip;
 
 #[test]
 fn mariadb_is_busy_only_with_a_holder() {
@@ -40,10 +42,14 @@ fn postgresql_is_busy_only_with_a_holder() {
 }
 
 #[test]
-fn waiters_in_mariadb_keep_their_order_and_let_mydumper_run() {
+fn waiters_in_mariadb_let_mydumper_run() {
+    if in_path("mydumper").is_none() && !has_package("mydumper") {
+        return skip("apt has no mydumper here. Build it, or use Debian 12");
+    }
+    let mydumper = installed("mydumper");
     let database = Database::primary(Kind::Mysql);
     beside_old_waiters(&database, || {
-        let dumped = Command::new(installed("/usr/bin/mydumper"))
+        let dumped = Command::new(mydumper)
             .args(["--socket", &database.path("socket"), "--user", "admin"])
             .args(["--database", "app", "--outputdir", &database.path("dump")])
             .args(["--long-query-guard", "3"])
@@ -52,6 +58,11 @@ fn waiters_in_mariadb_keep_their_order_and_let_mydumper_run() {
             .unwrap();
         assert!(dumped.status.success(), "{dumped:?}");
     });
+}
+
+#[test]
+fn waiters_in_mariadb_keep_their_order() {
+    let database = Database::primary(Kind::Mysql);
     assert_keeps_the_order(&database);
     assert_a_paused_waiter_is_passed(&database);
 }
