@@ -21,11 +21,29 @@ from setting import DATA, LOGS, PATIENCE
 
 def readme():
     guide = Guide("README.md")
-    assert list(guide.blocks)[:2] == ["cargo run -- demo\n", ".ci/setup && .ci/test\n"]
+    assert list(guide.blocks)[:2] == ["cargo run -- demo\n", ".ci/test\n"]
     guide.run(GATE, "demo", lambda command: command.replace("cargo run --", "fencegate"))
+    rule_of_readme(guide)
     guide.run(GATE, "fencegate init")
     assert sh(GATE, "redis-cli -p 7379 GET report") == "new\n"
     guide.assert_all_compared()
+
+
+def rule_of_readme(guide):
+    """With the marks in a file, and then in etcd."""
+    start_etcd()
+    sh(GATE, "mkdir -p api/orders")
+    start(GATE, "rclone serve webdav api --addr 127.0.0.1:9000")
+    put = "curl -s -o /dev/null -w '%{{http_code}}' -X PUT -d {1} -H 'Fencing-Token: {1}' 127.0.0.1:8080/orders/{0}".format
+    for change in [lambda text: text, lambda text: re.sub("store: .*\n", guide.text("kind: etcd"), text)]:
+        guide.save(GATE, "orders.yaml", change=change)
+        gate = start(GATE, "fencegate serve -c orders.yaml")
+        until(GATE, "fencegate health -c orders.yaml --ready --upstreams")
+        assert [sh(GATE, put(*write)) for write in [(7, 34), (7, 33), (8, 33)]] == ["201", "412", "201"]
+        assert sh(GATE, "cat api/orders/7") == "34"
+        gate.terminate()
+        gate.wait(PATIENCE)
+    assert "order/7" in sh(GATE, "etcdctl get --prefix /fencegate/orders/")
 
 
 def concepts():
