@@ -25,6 +25,12 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with: { persist-credentials: false }
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            target/release
+          key: release-${{ hashFiles('Cargo.*', 'tests/loom/Cargo.*', '.github/workflows/test.yml') }}
       - run: cargo build --locked --release
       - uses: actions/upload-artifact@v4
         with: { name: program, path: target/release/fencegate, if-no-files-found: error }
@@ -44,6 +50,7 @@ jobs:
       matrix:
         # `setup` is the argument of .ci/setup. contributing/testing.md names the suites that are left out.
         include:
+          - { suite: audit, setup: --audit }
           - { suite: h2-front }
           - { suite: through-hold }
           - { suite: upload-cuts }
@@ -51,7 +58,9 @@ jobs:
           - { suite: mistakes }
           - { suite: kubernetes }
           - { suite: oracle }
-          - { suite: bare, setup: --image }
+          - { suite: bare-debian-12, setup: --image }
+          - { suite: bare-no-sudo, setup: --image }
+          - { suite: bare-sudo, setup: --image }
           - { suite: outages }
           - { suite: bad-days-10min, setup: --peers }
           - { suite: chaos-10min }
@@ -78,6 +87,14 @@ jobs:
         with: { node-version: 20 }
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
+      # test.yml saves it.
+      - uses: actions/cache/restore@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            target/debug
+            target/loom
+          key: debug-${{ hashFiles('Cargo.*', 'tests/loom/Cargo.*', '.github/workflows/test.yml') }}
       - if: matrix.go
         uses: actions/setup-go@v5
         with: { go-version: "1.26", cache: false }

@@ -11,6 +11,7 @@ jobs:
   test:
     uses: ./.github/workflows/test.yml
 
+  # It has no cache, so that only the tag's sources go into the published files.
   build:
     runs-on: ubuntu-24.04
     timeout-minutes: 180

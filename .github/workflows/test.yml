@@ -29,4 +29,23 @@ jobs:
         with: { node-version: 20 }
       - uses: mamba-org/setup-micromamba@v2
         with: { init-shell: none }
+      # The built dependencies. This file is in the key, because it names the version of Rust.
+      - uses: actions/cache@v4
+        with:
+          path: |
+            /usr/local/cargo/registry
+            target/debug
+            target/loom
+          key: debug-${{ hashFiles('Cargo.*', 'tests/loom/Cargo.*', '.github/workflows/test.yml') }}
       - run: .ci/run
+
+  audit:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    container: rust:1.95.0-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with: { persist-credentials: false }
+      - uses: mamba-org/setup-micromamba@v2
+        with: { init-shell: none }
+      - run: .ci/audit
