@@ -11,6 +11,7 @@ use mysql_async::{ClientIdentity, Conn, Error, IoError, Opts, OptsBuilder, SslOp
 use tokio::net::{TcpStream, ToSocketAddrs};
 use tokio::task::JoinSet;
 
+pub(crate) use self::secure::has_automatic_certificate;
 use crate::endpoint::Endpoint;
 use crate::endpoint::tls::Mode;
 use crate::net::dial_with;

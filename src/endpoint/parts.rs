@@ -29,6 +29,12 @@ impl Endpoint {
         self.places[0].tls_mode != Mode::Disable && self.places[0].tls_options.checks_certificate
     }
 
+    /// Whether the URL itself names an authority, or demands a check of the certificate.
+    pub(crate) fn asks_for_check(&self) -> bool {
+        let options = &self.places[0].tls_options;
+        options.ca.is_some() || options.demands_check.is_some()
+    }
+
     /// Whether a store's certificate needs only the authority, and not the name.
     pub(crate) fn waives_name(&self) -> bool {
         self.places[0].tls_options.waives_name

@@ -168,11 +168,6 @@ impl Place {
         }
     }
 
-    /// Whether the URL says which certificate to take. It demands a check, or TLS with any certificate.
-    pub(crate) fn names_trust(&self) -> bool {
-        self.tls_options.checks_certificate || self.tls_mode == Mode::Require
-    }
-
     /// Does the TLS handshake, unless the URL turns TLS off.
     pub(crate) async fn start_tls(&self, stream: Stream) -> io::Result<Stream> {
         match &self.tls {

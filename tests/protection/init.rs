@@ -6,7 +6,7 @@ use super::{Job, on_several_hosts};
 use crate::harness::backends::{free_port, run};
 use crate::harness::gate::{self, Pki, Setup, start_with};
 use crate::harness::locks::{Database, PASSWORD, Service};
-use crate::harness::programs::mariadb_11;
+use crate::harness::programs::{mariadb_11, python_with};
 
 #[test]
 fn the_printed_steps_protect_mariadb_and_webdav() {
@@ -15,9 +15,15 @@ fn the_printed_steps_protect_mariadb_and_webdav() {
 
 #[test]
 fn a_client_of_mariadb_11_gets_tls_on_a_safe_way_and_else_the_cure() {
+    python_with(&["MySQLdb"]);
     if mariadb_11().is_some() {
         on_several_hosts("mariadb_tls.py", "each_way");
     }
+}
+
+#[test]
+fn bypass_takes_mariadbs_automatic_certificate_unless_the_url_asks_for_a_check() {
+    on_several_hosts("mariadb_tls.py", "automatic_certificate");
 }
 
 #[test]

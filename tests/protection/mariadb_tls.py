@@ -1,4 +1,4 @@
-"""Which clients of MariaDB get TLS at the local port of `hold`, on each way to the gate."""
+"""Which clients of MariaDB get TLS at the local port of `hold`, on each way to the gate, and the server's own TLS."""
 
 import os
 import shlex
@@ -14,9 +14,16 @@ CLIENT = shlex.join([sys.executable, str(Path(__file__).parents[1] / "harness/ma
 LOGIN = f"-h 127.0.0.1 -P $PORT -u job -p{PASSWORD}"
 WRITE = f"{CLIENT} {LOGIN} -e 'INSERT INTO t VALUES (42) RETURNING n'"
 CERTIFICATE = DATA / "gate/gate.pem"
-# Without an offer of TLS it goes on. With one, it checks the certificate.
-PYMYSQL = f"""python3 -c "import pymysql; c = pymysql.connect(host='127.0.0.1', port=$PORT, user='job', password='{PASSWORD}',
+PYTHON = f"""python3 -c "import DRIVER; c = DRIVER.connect(host='127.0.0.1', port=$PORT, user='job', password='{PASSWORD}',
     ssl=dict(ca='{CERTIFICATE}')); c.query('INSERT INTO t VALUES (42)'); c.commit(); print(42)" """
+LENIENT = f"mariadb -N {LOGIN} --skip-ssl-verify-server-cert -e 'INSERT INTO t VALUES (42) RETURNING n'"
+# Without an offer of TLS these go on. With one, they check the certificate.
+WITH_AUTHORITY = [
+    PYTHON.replace("DRIVER", "pymysql"),
+    PYTHON.replace("DRIVER", "MySQLdb"),
+    f"{LENIENT} --ssl-ca={CERTIFICATE}",
+    f"printf '[client]\\nssl_ca = {CERTIFICATE}\\n' > ~/.my.cnf; {LENIENT}; rm ~/.my.cnf",
+]
 
 
 def each_way():
@@ -35,11 +42,14 @@ def each_way():
 def loopback(printed):
     assert "need --skip-ssl if you use --catch" in printed, printed
     way = "--via URL=mysql://127.0.0.1:3307/app"
-    for script in [WRITE, f"{WRITE} --skip-ssl", PYMYSQL, f"{WRITE} && mariadb-dump {LOGIN} app > dump && mariadb {LOGIN} < dump"]:
+    for script in [WRITE, f"{WRITE} --skip-ssl", *WITH_AUTHORITY, f"{WRITE} && mariadb-dump {LOGIN} app > dump && mariadb {LOGIN} < dump"]:
         writes(GATE, way, script)
     fails(GATE, way, WRITE, "stale-token", token=6)
     fails(GATE, way, f"{WRITE} -pwrong", "Access denied")
     fails(GATE, way, f"{WRITE} --ssl-ca={CERTIFICATE}", "ERROR 2026", "name the authority only in the URL")
+    # At another address, the client refuses the certificate. The job hides that.
+    done, _ = hold(GATE, way, f"{WRITE}; {WRITE} -h 127.1 --default-auth=mysql_clear_password || true", 7)
+    assert done.returncode == 76 and "connect to 127.0.0.1" in done.stderr, done
     way = "--catch 127.0.0.1:3306=mysql://127.0.0.1:3307/app"
     fails(GATE, way, WRITE, "ERROR 2026", "--skip-ssl")
     writes(GATE, way, f"{WRITE} --skip-ssl")
@@ -55,12 +65,30 @@ def without_tls(printed):
 def with_tls(printed):
     assert "need --skip-ssl if you use --catch" in printed, printed
     way = "--via URL=mysql://gate:3307/app"
-    for query in ["ssl-mode=VERIFY_IDENTITY", f"ssl-ca={CERTIFICATE}", "ssl-mode=REQUIRED&trustServerCertificate=true"]:
+    for query in ["ssl-mode=VERIFY_IDENTITY", f"ssl-ca={CERTIFICATE}"]:
         writes(JOB1, f"{way}'?{query}'", WRITE)
     # Nobody would check the gate's certificate.
-    fails(JOB1, way, WRITE, "ERROR 2026", "--skip-ssl", "ssl-mode=VERIFY_IDENTITY")
+    for query in ["", "?ssl-mode=REQUIRED&trustServerCertificate=true"]:
+        fails(JOB1, f"{way}'{query}'", WRITE, "ERROR 2026", "--skip-ssl", "ssl-mode=VERIFY_IDENTITY")
     del os.environ["SSL_CERT_FILE"]
     fails(JOB1, f"{way}?ssl-mode=VERIFY_IDENTITY", WRITE, "certificate")
+
+
+def automatic_certificate():
+    """`bypass` finds an account that needs TLS. An older server gets a certificate like that of a newer one."""
+    options = ""
+    if "Ver 10." in sh(STORE, "mariadbd --version"):
+        sh(STORE, "openssl req -x509 -nodes -subj '/CN=MariaDB Server' -keyout own.key -out own.pem")
+        options = f"--ssl-cert={DATA}/store/own.pem --ssl-key={DATA}/store/own.key"
+    start_mariadb(options)
+    sh(STORE, MARIADB, f"CREATE DATABASE app; GRANT ALL ON app.* TO job@'{GATE.address}' IDENTIFIED BY '{PASSWORD}' REQUIRE SSL")
+    sh(STORE, MARIADB, "CREATE USER other IDENTIFIED BY 'other'")
+    sh(JOB1, "openssl req -x509 -nodes -subj /CN=other -keyout other.key -out other.pem")
+    bypass = f"MYSQL_PWD={PASSWORD} fencegate bypass --store mysql://job@store/app"
+    assert sh(GATE, f"! {bypass}").startswith("open")
+    assert sh(JOB1, bypass).startswith("closed")
+    for query in ["ssl-mode=VERIFY_IDENTITY", "ssl-ca=other.pem"]:
+        assert sh(JOB1, f"! {bypass}?{query}").startswith("can't tell")
 
 
 def writes(host, way, script):
@@ -84,4 +112,4 @@ def hold(host, way, script, token):
 
 
 if __name__ == "__main__":
-    main(each_way)
+    main(each_way, automatic_certificate)

@@ -42,6 +42,22 @@ pub(super) async fn log_in(socket: TcpStream, options: &Opts, wanted: &SslOpts) 
     Ok(connection)
 }
 
+/// Whether the server shows the certificate that MariaDB 11.4 or newer makes at each start. This sends no login.
+pub(crate) async fn has_automatic_certificate(options: &Opts) -> io::Result<bool> {
+    let host = options.ip_or_hostname().trim_matches(['[', ']']);
+    let mut server = Side::of(Stream::tcp(TcpStream::connect((host, options.tcp_port())).await?));
+    let greeting = Greeting::parse(&server.read().await?.1).map_err(|_| not_mysql())?;
+    if !greeting.offers_tls() || memchr::memmem::find(greeting.version(), b"MariaDB").is_none() {
+        return Ok(false);
+    }
+    let mut request = [0; TLS_REQUEST];
+    request[1] = ASKS_FOR_TLS | PROTOCOL_41;
+    server.write(1, &request).await?;
+    let unchecked = load(&SslOpts::default().with_danger_accept_invalid_certs(true), host).await?;
+    let names = unchecked.upgrade(server.stream).await?.peer_names();
+    Ok(names.is_some_and(|names| names.common_name.as_deref() == Some("MariaDB Server")))
+}
+
 /// Any process can reach the socket, and would log in with our certificate.
 async fn accept_own(listener: UnixListener) -> io::Result<Stream> {
     loop {
@@ -183,3 +199,5 @@ fn not_mysql() -> io::Error {
 const TLS_REQUEST: usize = 32;
 /// `CLIENT_SSL`, in the second byte of the capabilities.
 const ASKS_FOR_TLS: u8 = 0x08;
+/// `CLIENT_PROTOCOL_41`, in the same byte.
+const PROTOCOL_41: u8 = 0x02;

@@ -1,4 +1,4 @@
-//! Recognises the drivers that insist on TLS by default, by a text in the client's program or libraries.
+//! Recognises the drivers that insist on TLS by default, by a text in the client's program.
 //!
 //! A local port must offer TLS before the client has named its driver, and the offer would break some other drivers.
 
@@ -19,8 +19,8 @@ use super::{Port, peer};
 pub(super) enum Driver {
     /// Go's lib/pq.
     LibPq,
-    /// MariaDB's Connector/C from 3.4.1 on, which the programs of MariaDB 11.4 and later contain.
-    MariadbConnector,
+    /// `mariadb`, `mariadb-dump` and the other client programs of MariaDB 11.4 or newer.
+    MariadbProgram,
 }
 
 /// A file's device and inode, and the time of its last change.
@@ -43,10 +43,8 @@ impl Driver {
     fn possible_files(self, peer: SocketAddr, port: u16) -> Vec<File> {
         match self {
             Driver::LibPq => Vec::from_iter(peer::program(peer, port)),
-            // All libraries of a process can have gigabytes.
-            Driver::MariadbConnector => {
-                peer::mapped_code(peer, port, &["maria", "mysql"]).unwrap_or_default()
-            }
+            // Under an emulator or a loader, the process's own program is that one.
+            Driver::MariadbProgram => peer::mapped_code(peer, port, &["maria", "mysql"]).unwrap_or_default(),
         }
     }
 
@@ -63,11 +61,13 @@ impl Driver {
             .or_insert(contains(file, self.text().as_bytes())?))
     }
 
-    /// An error that only this driver has. Our own program must not contain it in one piece.
+    /// Our own program must not contain it in one piece.
     fn text(self) -> String {
         let text = match self {
+            // The error that it gives without TLS.
             Driver::LibPq => "pq:_SSL_is_not_enabled_on_the_server",
-            Driver::MariadbConnector => "failure:_The_certificate_is_NOT_trusted",
+            // The help for --ssl-fp, which is as old as their demand for TLS.
+            Driver::MariadbProgram => "Server_certificate_fingerprint",
         };
         text.replace('_', " ")
     }

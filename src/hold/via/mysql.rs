@@ -180,7 +180,7 @@ impl Handshake {
         }
         let greeting = Greeting::parse(&read(&mut gate).await?).map_err(io::Error::other)?;
         self.has_tls = place.uses_tls(greeting.offers_tls())?;
-        let offer = TlsOffer::choose((client, &gate), port, place, self.has_tls).await;
+        let offer = TlsOffer::choose((client, &gate), port, self.has_tls).await;
         let mut login = self.greet(client, &greeting, offer).await.inspect_err(|why| {
             if matches!(why, NotOpened::ClientLeft) {
                 port.warnings.once(LEFT_EARLY, offer.advice());
@@ -256,12 +256,16 @@ impl Handshake {
             .await?;
         let mut payload = self.read_client(client).await?;
         if LoginPacket::asks_for_tls(&payload) {
-            if offer != TlsOffer::Made {
+            // This is no mere look at the port, so a failure counts.
+            if offer != TlsOffer::Made || local_tls::accept(client).await.is_err() {
                 return Err(Malformed(offer.advice()).into());
             }
-            local_tls::accept(client).await.map_err(client_left)?;
             self.has_client_tls = true;
-            payload = self.read_client(client).await?;
+            // The client checks the certificate only after the handshake.
+            payload = self
+                .read_client(client)
+                .await
+                .or(Err(Malformed(offer.advice())))?;
         }
         Ok(LoginPacket::parse(&payload, greeting)?)
     }

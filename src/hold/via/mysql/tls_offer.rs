@@ -1,12 +1,13 @@
 //! Decides whether a client of MySQL is offered TLS at the local port.
 //!
-//! MariaDB's newer clients insist on TLS, but take any certificate at 127.0.0.1. Other clients get no offer. Many of
+//! MariaDB's newer programs insist on TLS, but take any certificate at 127.0.0.1. Other clients get no offer. Many of
 //! them go on without TLS if there is none, but would refuse our certificate, because their settings name an authority.
 
-use crate::endpoint::Place;
-use crate::hold::via::Port;
+use crate::endpoint::variable;
 use crate::hold::via::driver::Driver;
 use crate::hold::via::opening::Link;
+use crate::hold::via::{Port, peer};
+use crate::locks::password::{at_home, in_my_cnf};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TlsOffer {
@@ -16,34 +17,33 @@ pub(super) enum TlsOffer {
     /// The client would check a remote server's certificate. Here nobody would.
     NotOnUnsafeWay,
     NotForThisDriver,
+    /// The client would refuse our certificate. If its check is turned off, it works without TLS.
+    NotWithOwnAuthority,
 }
 
 impl TlsOffer {
-    /// `has_tls` says whether the connection to the gate at `place` is going to have TLS.
-    pub(super) async fn choose(
-        (client, gate): (&Link, &Link),
-        port: &Port,
-        place: &Place,
-        has_tls: bool,
-    ) -> TlsOffer {
-        let is_way_safe = gate.stream.is_local() || has_tls && place.names_trust();
+    /// `has_tls` says whether the connection to the gate is going to have TLS.
+    pub(super) async fn choose((client, gate): (&Link, &Link), port: &Port, has_tls: bool) -> TlsOffer {
+        let is_way_safe = gate.stream.is_local() || has_tls && port.gate.checks_certificate();
         if port.is_caught() {
             TlsOffer::NotWhenCaught
         } else if !is_way_safe {
             TlsOffer::NotOnUnsafeWay
-        } else if Driver::MariadbConnector.is_in(client, port).await {
-            TlsOffer::Made
-        } else {
+        } else if !Driver::MariadbProgram.is_in(client, port).await {
             TlsOffer::NotForThisDriver
+        } else if names_authority(client, port) {
+            TlsOffer::NotWithOwnAuthority
+        } else {
+            TlsOffer::Made
         }
     }
 
     /// For a client that has not logged in.
     pub(super) fn advice(self) -> &'static str {
         match self {
-            TlsOffer::Made => {
+            TlsOffer::Made | TlsOffer::NotWithOwnAuthority => {
                 "no client can check the local port's certificate; connect to 127.0.0.1 and name the authority only in \
-                 the URL of --via, or give the client --skip-ssl"
+                 the URL of --via, or give the client --skip-ssl as its last option"
             }
             TlsOffer::NotOnUnsafeWay => {
                 "the local port has no TLS, because the way to the gate has none that is checked; turn TLS off in the \
@@ -55,4 +55,17 @@ impl TlsOffer {
             }
         }
     }
+}
+
+/// Looks at the client's arguments, and at `~/.my.cnf` unless they leave that file out.
+fn names_authority(client: &Link, port: &Port) -> bool {
+    let peer = client.stream.peer_address();
+    let line = peer.and_then(|peer| peer::command_line(peer, port.id.number));
+    let line = String::from_utf8_lossy(&line.unwrap_or_default()).replace('_', "-");
+    let has = |option: &str| line.split('\0').any(|word| word.starts_with(option));
+    let is_in_file = || {
+        let bytes = std::fs::read(at_home(".my.cnf", &variable)).unwrap_or_default();
+        in_my_cnf(&String::from_utf8_lossy(&bytes), "ssl-ca").is_some()
+    };
+    has("--ssl-ca") || !has("--no-defaults") && !has("--defaults-file") && is_in_file()
 }

@@ -2,7 +2,7 @@
 //! back. If that is refused, the user's grants say whether it may change existing tables.
 
 use mysql_async::prelude::Queryable;
-use mysql_async::{DriverError, Error, Opts, SslOpts};
+use mysql_async::{DriverError, Error, Opts, OptsBuilder, SslOpts};
 use regex::Regex;
 
 use super::client::{PASSWORDS, filed_pair, with_login};
@@ -31,7 +31,7 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
         }
         Err(error) => judge(probe, &plain, &error),
     };
-    Ok(without_tls.max(match write(probe, &secure).await {
+    Ok(without_tls.max(match write_over_tls(probe, &secure).await {
         Ok(verdict) => verdict,
         // An empty reason is the least, so the first verdict stays.
         Err(Error::Driver(DriverError::NoClientSslFlagFromServer)) => Verdict::Closed(String::new()),
@@ -55,6 +55,28 @@ fn tls(server: &Endpoint) -> Result<SslOpts, UrlError> {
         .with_disable_built_in_roots(false)
         .with_danger_skip_domain_validation(mode == Mode::VerifyCa)
         .with_danger_accept_invalid_certs(mode == Mode::Require))
+}
+
+/// No file can vouch for MariaDB's automatic certificate. An impostor gains nothing from this exception: it has
+/// had the same login without TLS, and could also have said that it has no TLS.
+async fn write_over_tls(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Error> {
+    let checked = write(probe, login).await;
+    if probe.server.asks_for_check() || !checked.as_ref().is_err_and(mysql::is_of_tls) {
+        return checked;
+    }
+    if !in_time(mysql::has_automatic_certificate(login))
+        .await
+        .unwrap_or(false)
+    {
+        return checked;
+    }
+    let tls = login.ssl_opts().cloned();
+    let unchecked = tls.map(|tls| tls.with_danger_accept_invalid_certs(true));
+    write(
+        probe,
+        &OptsBuilder::from_opts(login.clone()).ssl_opts(unchecked).into(),
+    )
+    .await
 }
 
 async fn write(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Error> {

@@ -79,7 +79,7 @@ fn note_skip_ssl(draft: &mut Draft, listener: &str) {
         (_, true) => return,
     };
     draft.steps.note(format!(
-        "The clients of MariaDB 11.4 or newer need --skip-ssl{when}."
+        "The client programs of MariaDB 11.4 or newer need --skip-ssl{when}."
     ));
 }
 

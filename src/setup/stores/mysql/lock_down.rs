@@ -175,7 +175,7 @@ pub(super) async fn account_for_lock(
     let own = format!("'{name}'@'{hosts}'");
     let create = text(&format!("CREATE USER IF NOT EXISTS {own} IDENTIFIED WITH "));
     // MariaDB's GRANT can make an account without a password, so it runs only if there is one.
-    let grant = text(&format!("GRANT ALL ON `{pattern}`.* TO {own}"));
+    let grant = text(&format!("GRANT {LOCK_RIGHTS} ON `{pattern}`.* TO {own}"));
     format!(
         "SET @step = NULL; SET @step = (SELECT CONCAT({create}, plugin, ' AS ', QUOTE(authentication_string), '{tls}') FROM mysql.user \
          WHERE user = '{user}' AND host IN ('{gate}', '{hosts}') ORDER BY host = '{gate}' DESC LIMIT 1); {RUN}\n    \
@@ -205,6 +205,8 @@ fn text(statement: &str) -> String {
 
 /// Each account may log in to it.
 pub(super) const ANY_DATABASE: &str = "information_schema";
+/// Not `ALL`, which grows with the server's version. An administrator can grant only the rights that it has.
+const LOCK_RIGHTS: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP";
 const COUNT_ERRORS: &str = "SET @failed = @failed + @@error_count;";
 /// If the statement can't be prepared, an earlier one of this name is gone too.
 const RUN: &str = "PREPARE step FROM @step; EXECUTE step;";
