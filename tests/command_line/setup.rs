@@ -62,6 +62,23 @@ fn a_new_service_is_neither_started_nor_enabled_also_after_its_upgrade() {
 }
 
 #[test]
+fn the_printed_repair_of_an_interrupted_installation_enables_no_service() {
+    let system = System::with("package one 1; service new 1; dpkg --unpack mirror/new_1.deb");
+    let said = system.install("one");
+    assert_eq!(system.packages(), "new=1 ");
+    system.sh(said.split_once("without services: ").unwrap().1);
+    system.sh("test -e root/starter; test ! -e root/etc/systemd/system/multi-user.target.wants");
+    assert_eq!(system.install("one"), "");
+}
+
+#[test]
+fn ctrl_c_ends_the_script_although_apt_hides_it() {
+    let system = System::with("printf '#!/bin/sh\\nkill -INT $PPID' >bin/apt-get; chmod +x bin/apt-get");
+    let ended = system.sh("env --default-signal=INT \"$INSTALL\" one || echo $?");
+    assert_eq!(ended.out, "130\n");
+}
+
+#[test]
 fn the_settings_of_the_users_own_programs_stay() {
     for (package, own) in [
         ("mariadb-common", "usr/sbin/mysqld"),

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A system for setup.rs in the present folder. apt and dpkg see only this one, and need no root.
+# A system for setup.rs in the present folder, which is also HOME. apt and dpkg see only this one, and need no root.
 
 export APT_CONFIG=$PWD/apt.conf DPKG_ROOT=$PWD/root DPKG_ADMINDIR=$PWD/root/var/lib/dpkg
 export DPKG_FORCE=not-root,script-chrootless PATH=$PWD/bin:$PATH:/usr/sbin:/sbin
@@ -7,6 +7,7 @@ umask 022
 
 make_system() {
     mkdir -p bin mirror root/etc/apt/{apt.conf,preferences}.d root/var/{lib/dpkg,lib/apt/lists,cache/apt/archives,log/apt}
+    echo "log /dev/null" >.dpkg.cfg
     touch root/var/lib/dpkg/status
     echo "deb [trusted=yes] \"copy:$PWD/mirror\" ./" >root/etc/apt/sources.list
     cat >apt.conf <<END
@@ -54,5 +55,5 @@ END
 
 # have NAME VERSION: installs it as its user would.
 have() {
-    dpkg --root "$DPKG_ROOT" --log /dev/null --install "mirror/$1_$2.deb"
+    dpkg --root "$DPKG_ROOT" --install "mirror/$1_$2.deb"
 }
