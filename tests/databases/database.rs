@@ -227,7 +227,7 @@ impl Database {
     /// Runs MariaDB's client. It needs the rule [`BY_USER`].
     pub fn mariadb(&self, port: u16, token: u64, options: &str, sql: &str) -> Result<String, String> {
         let words = format!(
-            "--no-defaults -N -h127.0.0.1 -P{port} -ume+{token} -p{PASSWORD} {options} {} -e",
+            "--no-defaults -N -h127.0.0.1 -P{port} -ume+{token} -p{PASSWORD} --skip-ssl-verify-server-cert {options} {} -e",
             self.name
         );
         output(

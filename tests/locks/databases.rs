@@ -296,6 +296,7 @@ fn assert_fails(command: &mut Command, text: &str) {
 
 const PSQL: &str = "psql \"$DB\" -XAtq -c 'SET client_min_messages = error' -c";
 /// This client takes no URL. It writes an error in pieces, so on standard error a message of `hold` could split it.
-const MARIADB: &str = "port=${DB##*:}; mariadb --no-defaults -h 127.0.0.1 -P ${port%%/*} -u me 2>&1 -Ne";
+const MARIADB: &str =
+    "port=${DB##*:}; mariadb --no-defaults -h 127.0.0.1 -P ${port%%/*} -u me -p$MYSQL_PWD 2>&1 -Ne";
 const WRITE: &str =
     "CREATE TABLE IF NOT EXISTS t (v int); INSERT INTO t VALUES (4711); SELECT count(*) FROM t";

@@ -34,8 +34,10 @@ def rule_of_readme(guide):
     start_etcd()
     sh(GATE, "mkdir -p api/orders")
     start(GATE, "rclone serve webdav api --addr 127.0.0.1:9000")
+    until(GATE, "curl 127.0.0.1:9000")
     put = "curl -s -o /dev/null -w '%{{http_code}}' -X PUT -d {1} -H 'Fencing-Token: {1}' 127.0.0.1:8080/orders/{0}".format
-    for change in [lambda text: text, lambda text: re.sub("store: .*\n", guide.text("kind: etcd"), text)]:
+    in_etcd = re.search("`(store: .*)`", (ROOT / guide.page).read_text())[1]
+    for change in [lambda text: text, lambda text: re.sub("store: .*", in_etcd, text)]:
         guide.save(GATE, "orders.yaml", change=change)
         gate = start(GATE, "fencegate serve -c orders.yaml")
         until(GATE, "fencegate health -c orders.yaml --ready --upstreams")

@@ -38,7 +38,7 @@ def databases():
 
     steps = Steps.begin(INIT + f"-o my.yaml mysql://job@store/own mysql://job@{STORE.address}/second", "")
     statements = ["USE own; USE second", "DROP DATABASE second", "CREATE DATABASE second", "CREATE TABLE second.t (n int)"]
-    only_for_the_holder(steps, [f"mariadb -h store -u job -e '{one}'" for one in statements], "store:3306")
+    only_for_the_holder(steps, [f"mariadb --skip-ssl -h store -u job -e '{one}'" for one in statements], "store:3306")
     client = ADDRESS + "mariadb -h $HOST -P $PORT -u job "
     old = start(JOB1, steps.as_holder(2, client + "own -e 'INSERT INTO second.t SELECT SLEEP(100)'"))
     running = f"{MARIADB} -e 'SHOW PROCESSLIST' | grep 'User sleep'"
@@ -47,7 +47,7 @@ def databases():
     assert attempt(STORE, running).returncode != 0 and old.wait(PATIENCE) != 0
     assert sh(STORE, f"{MARIADB} -Ne 'SELECT * FROM second.t'") == "3\n"
     for order in ["drop", "create"]:
-        sh(JOB1, steps.as_holder(3, f"mariadb-admin -f -h store -u job {order} own", "store:3306"))
+        sh(JOB1, steps.as_holder(3, f"mariadb-admin --skip-ssl -f -h store -u job {order} own", "store:3306"))
 
 
 def redis_and_files():

@@ -94,14 +94,14 @@ def mariadb():
     providers.prepare()
     providers.start_mariadb_without_root()
     os.environ.update(MYSQL_PWD=PASSWORD)
-    client = "mariadb -h db --ssl -u job my_app"
+    client = "mariadb -h db --skip-ssl-verify-server-cert --ssl -u job my_app"
     sh(JOB1, client, "CREATE TABLE runs (who text); CREATE PROCEDURE run(who text) INSERT INTO runs VALUES (who)")
     url = f"mysql://job@db/my_app?ssl-ca={CA}&ssl-mode=VERIFY_CA"
     assert "ssl_verify_identity=false" in stops(f"{INIT} '{url}'")
     through = "PORT=${DATABASE_URL##*:}; AT=\"-h 127.0.0.1 -P ${PORT%/*} -u job my_app\"; "
     steps = Steps.begin(f"{INIT} '{url}&ssl_verify_identity=false'", through + """mariadb $AT -e "CALL run('$WHO')" """)
     assert re.search("Warning: .* can't dump its routines.*\n.*\n    SET", steps.text), steps.text
-    as_user = "MYSQL_PWD={0} mariadb -h db -u {0}".format
+    as_user = "MYSQL_PWD={0} mariadb -h db --skip-ssl-verify-server-cert -u {0}".format
 
     for step, check in [(steps.preparation, lambda: None), (steps.lines(""), steps.assert_open)]:
         assert attempt(GATE, as_user("weak"), step).returncode == 1
@@ -111,7 +111,7 @@ def mariadb():
         for _ in range(2):
             sh(GATE, as_user("admin"), step)
     sh(GATE, as_user("admin"), steps.preparation)
-    assert "denied" in sh(JOB1, "! MYSQL_PWD= mariadb -h db --ssl -u job_lock 2>&1")
+    assert "denied" in sh(JOB1, "! MYSQL_PWD= mariadb -h db --skip-ssl-verify-server-cert --ssl -u job_lock 2>&1")
     assert "fencegate_locked" not in sh(STORE, MARIADB, "SELECT user FROM mysql.user")
     steps.assert_closed()
     steps.with_a_paused_holder()

@@ -125,6 +125,8 @@ def mariadb_and_redis():
     until(GATE, f"! {{ {writes(0)}; }}")
     sh(STORE, "redis-cli -a administrator CLIENT KILL USER job")
     sh(GATE, writes(1))
+    # The gate may still have the server's commands. An unknown one makes it ask again.
+    sh(GATE, "redis-cli -p 7001 UNKNOWN own")
     wait_for_redis(2)
 
     # The gate's own users follow their files too.

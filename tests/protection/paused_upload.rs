@@ -4,6 +4,8 @@ use std::fs;
 use std::io::Write;
 use std::process::{Child, Command, Stdio};
 
+use regex::Regex;
+
 use super::{Job, orders};
 use crate::harness::backends::{Nginx, run};
 use crate::harness::gate::{ask, program, wait_until};
@@ -43,11 +45,19 @@ fn the_next_run_waits_for_a_paused_upload_and_succeeds() {
     // The upload has to outlast `settle_after` and the margin of 5 s together.
     let timeouts = "    limits: { idle_timeout: 10s }\n    upstream:\n      settle_after: 1s\n";
     let file = job.locks.folder.path().join("fence.yaml");
-    let text = fs::read_to_string(&file)
+    let mut text = fs::read_to_string(&file)
         .unwrap()
-        .replace("127.0.0.1:8080", &format!("127.0.0.1:{port}"))
-        .replace("admin: {", &format!("admin: {{ bind: \"127.0.0.1:{admin}\","))
         .replace("    upstream:\n", timeouts);
+    // `init` takes other ports than the usual ones if a service of this machine has those.
+    for (old, new) in [
+        ("\n    bind: .*", format!("\n    bind: '127.0.0.1:{port}'")),
+        (
+            r"admin: \{( bind: [^,]*,)?",
+            format!("admin: {{ bind: '127.0.0.1:{admin}',"),
+        ),
+    ] {
+        text = Regex::new(old).unwrap().replace(&text, new).into_owned();
+    }
     fs::write(&file, text).unwrap();
     let _gate = Running(command(&job, "serve -c fence.yaml").spawn().unwrap());
     let shows = |metric: &str| {

@@ -36,7 +36,7 @@ def point(*addresses, name="db"):
 
 def certify(file, subject, name=None):
     new = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
-    sh(STORE, f"test -e {CA} || {new} -subj /CN=authority -keyout ../ca.key -out {CA}")
+    sh(STORE, f"test -e {CA} || {new} -subj /CN=authority -addext keyUsage=keyCertSign -keyout ../ca.key -out {CA}")
     names = f"-addext subjectAltName=DNS:{name}" * bool(name)
     sh(STORE, f"{new} -CA {CA} -CAkey ../ca.key -subj /CN={subject} {names} -addext basicConstraints=CA:FALSE -keyout {file}.key -out {file}.crt")
 
@@ -80,6 +80,8 @@ def start_mariadb_without_root():
     )
     sql = f"GRANT {rights} ON *.* TO admin IDENTIFIED BY 'admin' WITH GRANT OPTION; GRANT SELECT, CREATE USER ON *.* TO weak IDENTIFIED BY 'weak';"
     sh(STORE, MARIADB, f"{sql} CREATE DATABASE my_app; GRANT ALL ON `my\\_app`.* TO job IDENTIFIED BY '{PASSWORD}' REQUIRE SSL")
+    # The administrator could not have granted this right of newer servers.
+    sh(STORE, MARIADB, "/*M!110301 REVOKE SHOW CREATE ROUTINE ON `my\\_app`.* FROM job */")
 
 
 def start_redis(address, *lines):

@@ -7,7 +7,7 @@ from hosts import AS_SERVER, GATE, STORE, sh, start, until
 from sandbox import NOT_AS_ROOT
 from setting import DATA, LOGS, PATIENCE
 
-MARIADB = f"MYSQL_PWD= mariadb --no-defaults -S {DATA}/store/socket -u root"
+MARIADB = f"MYSQL_PWD= mariadb --no-defaults --skip-ssl -S {DATA}/store/socket -u root"
 PSQL = "psql -v ON_ERROR_STOP=1 -At -h /run/data -U admin -d"
 ACCESS = DATA / "store/pg/pg_hba.conf"
 

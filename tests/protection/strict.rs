@@ -89,7 +89,7 @@ impl Case {
             _ => {
                 let (store, script) = (
                     Service::mariadb(),
-                    "mariadb -h 127.0.0.1 -P $PORT -u me app -e 'CREATE OR REPLACE TABLE t (n int)'",
+                    "mariadb -h 127.0.0.1 -P $PORT -u me -p$MYSQL_PWD app -e 'CREATE OR REPLACE TABLE t (n int)'",
                 );
                 case(
                     database(protocol),

@@ -525,11 +525,23 @@ fn a_push_in_the_middle_of_a_reply_is_none_of_its_elements() {
             assert_eq!(client.line(), line, "of {text:?}");
         }
     };
-    lines(&mut client, &format!("*2\n{}:1\n:1\n+PONG\n", push("c", "m")));
+    // From 7.2 on, Redis keeps a push back until the reply is whole.
+    let about = server.client().ask("INFO server");
+    let is_inside = ["redis_version:6.", "redis_version:7.0."]
+        .iter()
+        .any(|old| about.contains(old));
+    let reply = |head: &str, push: &str, elements: &str| match is_inside {
+        true => [head, push, elements].concat(),
+        false => [head, elements, push].concat(),
+    };
+    lines(
+        &mut client,
+        &(reply("*2\n", &push("c", "m"), ":1\n:1\n") + "+PONG\n"),
+    );
     assert_eq!(client.ask("ZADD orders:2 1 a"), ":1");
     client.send_all(&["ZPOPMIN orders:2 1", "RPUSH orders:1 y"]);
     let popped = push("__keyevent@0__:zpopmin", "orders:2");
-    lines(&mut client, &format!("*1\n{popped}*2\n$1\na\n,1\n:2\n"));
+    lines(&mut client, &(reply("*1\n", &popped, "*2\n$1\na\n,1\n") + ":2\n"));
     assert_eq!(Client::holder(&gate, 6).ask("RPUSH orders:1 z"), ":3");
 }
 

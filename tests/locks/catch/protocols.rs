@@ -41,7 +41,7 @@ fn redis_gets_the_token() {
 #[test]
 fn databases_get_the_token_from_clients_without_a_url() {
     let psql = postgres_program("psql") + " 'host=localhost port=PORT user=me dbname=app TLS' -XAtc";
-    let mariadb = "mariadb --no-defaults -h 127.0.0.1 -P PORT -u me TLS app -Ne";
+    let mariadb = "mariadb --no-defaults -h 127.0.0.1 -P PORT -u me --skip-ssl TLS app -Ne";
     for (server, protocol, client, tls) in [
         (Service::postgres(), "postgres", &*psql, "sslmode=require"),
         (
@@ -72,7 +72,7 @@ const STRANGER: &str = "CREATE USER stranger;";
 fn mariadb_admin_drops_and_creates_the_database_of_the_url() {
     drops_and_creates(
         &Service::mariadb_with(&[], &[], STRANGER),
-        ["mariadb", "mariadb-admin"].map(String::from),
+        ["mariadb", "mariadb-admin"].map(|name| format!("{name} --no-defaults --skip-ssl")),
     );
 }
 
@@ -80,7 +80,7 @@ fn mariadb_admin_drops_and_creates_the_database_of_the_url() {
 #[ignore = "repeats the scene of MariaDB with a slower server"]
 fn oracles_mysql_drops_and_creates_the_database_of_the_url() {
     if let Some(server) = Service::oracle_with(&[], &[], STRANGER) {
-        let clients = ["mysql", "mysqladmin"].map(|name| oracle_program(name).unwrap());
+        let clients = ["mysql", "mysqladmin"].map(|name| oracle_program(name).unwrap() + " --no-defaults");
         drops_and_creates(&server, clients);
     }
 }
@@ -96,10 +96,7 @@ fn drops_and_creates(server: &Service, clients: [String; 2]) {
     let catch = format!("127.0.0.1:{}=mysql://127.0.0.1:{}/app", server.port, gate.port);
     let job = |token: u64, client: &str, words: &str| {
         // These clients write an error in pieces, so on standard error a message of `hold` could split it.
-        let script = format!(
-            "{client} --no-defaults -h 127.0.0.1 -P {} -u me {words} 2>&1",
-            server.port
-        );
+        let script = format!("{client} -h 127.0.0.1 -P {} -u me {words} 2>&1", server.port);
         run(hold(token, &catch, &script).env("MYSQL_PWD", PASSWORD))
     };
     // A user without rights in the database must not raise its mark, whether it exists or not.

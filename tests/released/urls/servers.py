@@ -16,7 +16,7 @@ def make_certificates():
     """The server's is only for `localhost`. `other.crt` is an authority that has issued nothing."""
     new = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
     issued = "-CA ca.crt -CAkey ca.key -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:localhost"
-    for name, more in [("ca", ""), ("other", ""), ("server", issued), ("job", issued)]:
+    for name, more in [("ca", "-addext keyUsage=keyCertSign"), ("other", ""), ("server", issued), ("job", issued)]:
         subprocess.run(f"{new} {more} -subj /CN={name} -keyout {name}.key -out {name}.crt".split(), check=True, capture_output=True)
 
 
