@@ -421,8 +421,9 @@ fn refused_uploads_take_no_room_from_those_that_follow() {
                 assert!(began.elapsed() >= Duration::from_secs(1), "{error}");
             }
         }
+        // Its body follows those above. The next heads could overtake them, and exceed the gate's limit of streams.
+        client.send(put("/orders/1", 34).body("new")).is_ok();
     }
-    client.send(put("/orders/1", 34)).is_ok();
 }
 
 // ---- S4, S5, S8: drain, commit point, client gone
