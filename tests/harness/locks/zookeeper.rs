@@ -107,6 +107,8 @@ fn member(id: usize, settings: &str) -> Service {
         server
             .args(SMALL_JVM)
             .arg(format!("-Dreadonlymode.enabled={is_read_only}"))
+            // Up to Java 17, the locale decides how the server reads a password, and a container has none.
+            .arg("-Dfile.encoding=UTF-8")
             .args(["-cp", installed("/usr/share/java/zookeeper.jar")])
             .arg("org.apache.zookeeper.server.quorum.QuorumPeerMain")
             .arg(&config);
