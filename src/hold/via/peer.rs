@@ -1,16 +1,18 @@
 //! Checks the process at the other end of a connection on this machine.
 
+mod descriptors;
+
 use std::fs;
 use std::io::{self, Read};
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use memchr::memmem;
 use parking_lot::Mutex;
 use socket2::Type;
 
+use self::descriptors::{UsedDescriptors, find_in_job, has_open};
 use crate::decide::rules::BY_LOCK;
 use crate::hold::presented::VARIABLES;
 use crate::hold::processes::{descendants, entries, inspect};
@@ -138,9 +140,9 @@ pub(super) fn command_line(peer: SocketAddr, port: u16) -> Option<Vec<u8>> {
 }
 
 pub(super) fn process_of_job(peer: SocketAddr, port: u16) -> Option<i32> {
+    static USED: UsedDescriptors = UsedDescriptors::new();
     let inode = find(peer, port).ok()??.inode;
-    let mut ids = descendants().into_iter().map(|process| process.id);
-    ids.rfind(|id| job_has_open(*id, inode).unwrap_or(false))
+    USED.find_owner(inode, || descendants().iter().map(|process| process.id).collect())
 }
 
 /// Finds the client's socket, unless the client has closed it.
@@ -208,21 +210,12 @@ fn ask_kernel(peer: SocketAddrV4, port: u16) -> io::Result<Option<Socket>> {
 
 /// A process that has changed its user without starting a program may hide its files. Then only the users are compared.
 fn may_have(pid: i32, socket: Socket) -> bool {
-    job_has_open(pid, socket.inode).unwrap_or_else(|_hidden| {
-        fs::metadata(format!("/proc/{pid}")).is_ok_and(|process| process.uid() == socket.user)
-    })
-}
-
-fn job_has_open(pid: i32, inode: u64) -> io::Result<bool> {
-    inspect(pid, || {
-        fs::read_link(format!("/proc/{pid}/exe")).map(|_| has_open(pid, inode))
-    })
-}
-
-fn has_open(pid: i32, inode: u64) -> bool {
-    let name = format!("socket:[{inode}]");
-    entries(&format!("/proc/{pid}/fd"))
-        .any(|file| fs::read_link(file.path()).is_ok_and(|target| target == Path::new(&name)))
+    match find_in_job(pid, socket.inode) {
+        Ok(descriptor) => descriptor.is_some(),
+        Err(_hidden) => {
+            fs::metadata(format!("/proc/{pid}")).is_ok_and(|process| process.uid() == socket.user)
+        }
+    }
 }
 
 /// The lock's number, or the list of several locks, that a process got in its environment.

@@ -128,7 +128,7 @@ impl<'p, N> Session<'p, N> {
         Broken::ByHold
     }
 
-    /// This searches the open files of all the job's processes.
+    /// This may search the open files of all the job's processes.
     fn find_command(&self) -> Option<Fingerprint> {
         peer::command_line(self.client?, self.port.id.number).map(Fingerprint::of)
     }
