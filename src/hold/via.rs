@@ -409,4 +409,4 @@ impl Port {
 /// The first byte of a client's TLS.
 const TLS_HANDSHAKE: u8 = 0x16;
 const NO_TLS: &str = "the local port has no TLS; turn TLS off in the client, or let its TLS pass with \
-    --catch HOST:PORT=tcp://GATE:PORT/RESOURCE";
+    --catch HOST:PORT=tcp://GATE:PORT/RESOURCE, at a listener with `protocol: tcp`";

@@ -47,9 +47,11 @@ def loopback(printed):
     fails(GATE, way, WRITE, "stale-token", token=6)
     fails(GATE, way, f"{WRITE} -pwrong", "Access denied")
     fails(GATE, way, f"{WRITE} --ssl-ca={CERTIFICATE}", "ERROR 2026", "name the authority only in the URL")
-    # At another address, the client refuses the certificate. The job hides that.
-    done, _ = hold(GATE, way, f"{WRITE}; {WRITE} -h 127.1 --default-auth=mysql_clear_password || true", 7)
-    assert done.returncode == 76 and "connect to 127.0.0.1" in done.stderr, done
+    # Under another name, the client refuses the certificate, before or after its login. The job hides that.
+    for option in ["--default-auth=mysql_clear_password", ""]:
+        done, _ = hold(GATE, way, f"{WRITE}; {WRITE} -h 127.1 {option} || true", 7)
+        assert done.returncode == 76 and "-h 127.0.0.1" in done.stderr, done
+    writes(GATE, way, f"{LENIENT} -h 127.1")
     way = "--catch 127.0.0.1:3306=mysql://127.0.0.1:3307/app"
     fails(GATE, way, WRITE, "ERROR 2026", "--skip-ssl")
     writes(GATE, way, f"{WRITE} --skip-ssl")

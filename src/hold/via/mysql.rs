@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use self::answers::Answers;
 use self::commands::{Commands, Kind, Note};
-use self::tls_offer::TlsOffer;
+use self::tls_offer::{TlsOffer, checks_after_login};
 use super::login::changes;
 use super::one_way::{Broken, OneWay, START_BYTES};
 use super::opening::{HOST_MAX, Link, NotOpened, client_left};
@@ -42,6 +42,8 @@ struct Handshake {
     /// On the gate's side.
     has_tls: bool,
     has_client_tls: bool,
+    /// The client has logged in, but may still refuse the local port's certificate.
+    has_open_check: bool,
     has_token: bool,
     prepared: Mutex<Prepared>,
 }
@@ -214,6 +216,10 @@ impl Handshake {
         let reader = self.login.as_ref().map(Commands::new).unwrap_or_default();
         let whole_max = sql::start_max(session.port.is_strict).max(LOGIN_MAX);
         let mut wraps = false;
+        if self.has_open_check && ends_without_command(commands).await? {
+            self.report_refused_certificate(session);
+            return Ok(());
+        }
         while commands.fill(HEADER).await? {
             let (mut len, sequence) = header(&commands.received).expect("the header has come whole");
             // A command has number 0. But the numbers of a long file for `LOAD DATA LOCAL` come back to 0 too.
@@ -234,6 +240,15 @@ impl Handshake {
             commands.pass_next(HEADER + len).await?;
         }
         Ok(())
+    }
+
+    fn report_refused_certificate(&self, session: &Session<'_, Note>) {
+        let advice = TlsOffer::Made.advice();
+        session.port.warnings.once(LEFT_AFTER_LOGIN, advice);
+        if !self.login.as_ref().is_some_and(is_of_dump) {
+            session.expect(Request::prelude(LOGIN), Note::new(Kind::Login, &[]));
+            session.finish(Outcome::Failed(Failure::new(RefusalKind::Temporary, advice)));
+        }
     }
 
     /// The command with the token, if it is a `COM_CHANGE_USER`. The gate refuses a malformed one.
@@ -293,6 +308,8 @@ impl Handshake {
                     }
                     if payload.first() == Some(&OK) {
                         payload = without_fencing(&payload, port).to_vec();
+                        self.has_open_check =
+                            self.has_client_tls && self.login.as_ref().is_some_and(checks_after_login);
                     }
                     if let Some(why) = refusal(&payload) {
                         answers::report_refusal(why, session);
@@ -341,6 +358,15 @@ fn is_of_dump(login: &LoginPacket) -> bool {
         .attributes
         .iter()
         .any(|(name, value)| name == b"program_name" && matches!(&value[..], b"mysqldump" | b"mariadb-dump"))
+}
+
+/// A client that has nothing to do would send `COM_QUIT`.
+async fn ends_without_command(commands: &mut OneWay) -> Result<bool, Broken> {
+    match commands.fill(1).await {
+        Ok(has_command) => Ok(!has_command),
+        Err(Broken::Sender) => Ok(true),
+        Err(other) => Err(other),
+    }
 }
 
 /// Connects to the first gate that greets. The last one may also send an error.
@@ -403,6 +429,8 @@ async fn read(from: &mut Link) -> io::Result<Vec<u8>> {
 }
 
 const LEFT_EARLY: &str = "a client has left before its login, perhaps because it insists on TLS: ";
+const LEFT_AFTER_LOGIN: &str =
+    "a client has left right after its login, perhaps because of the certificate: ";
 const LOGIN: &str = "the login";
 const SHA256_ASKS_FOR_KEY: [u8; 1] = [1];
 /// The gate closes the connection right behind its error.

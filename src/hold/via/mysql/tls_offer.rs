@@ -8,6 +8,7 @@ use crate::hold::via::driver::Driver;
 use crate::hold::via::opening::Link;
 use crate::hold::via::{Port, peer};
 use crate::locks::password::{at_home, in_my_cnf};
+use crate::wire::mysql::LoginPacket;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TlsOffer {
@@ -42,7 +43,7 @@ impl TlsOffer {
     pub(super) fn advice(self) -> &'static str {
         match self {
             TlsOffer::Made | TlsOffer::NotWithOwnAuthority => {
-                "no client can check the local port's certificate; connect to 127.0.0.1 and name the authority only in \
+                "no client can check the local port's certificate; use -h 127.0.0.1 and name the authority only in \
                  the URL of --via, or give the client --skip-ssl as its last option"
             }
             TlsOffer::NotOnUnsafeWay => {
@@ -51,10 +52,16 @@ impl TlsOffer {
             }
             TlsOffer::NotWhenCaught | TlsOffer::NotForThisDriver => {
                 "the local port has no TLS; turn TLS off in the client (for MariaDB: --skip-ssl), or let its TLS pass \
-                 with --catch HOST:PORT=tcp://GATE:PORT/RESOURCE"
+                 with --catch HOST:PORT=tcp://GATE:PORT/RESOURCE, at a listener with `protocol: tcp`"
             }
         }
     }
+}
+
+/// Under any other name than 127.0.0.1, MariaDB's programs want the server's OK to vouch for the certificate.
+pub(super) fn checks_after_login(login: &LoginPacket) -> bool {
+    let mut attributes = login.attributes.iter();
+    !attributes.any(|(name, value)| name == b"_server_host" && value == b"127.0.0.1")
 }
 
 /// Looks at the client's arguments, and at `~/.my.cnf` unless they leave that file out.
