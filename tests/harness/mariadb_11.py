@@ -15,7 +15,8 @@ from pathlib import Path
 
 LIBRARY = Path(sys.argv[1], "mariadb-connector-c/lib/mariadb/libmariadb.so.3")
 # From `enum mysql_option`.
-VERIFY_CERTIFICATE, PLUGIN, AUTHORITY, USE_TLS = 21, 23, 27, 38
+PROTOCOL, VERIFY_CERTIFICATE, PLUGIN, AUTHORITY, USE_TLS = 9, 21, 23, 27, 38
+TCP = 1
 
 
 def system_client_insists():
@@ -38,6 +39,7 @@ def call_library(words):
     session = library.mysql_init(None)
     for option in [VERIFY_CERTIFICATE, USE_TLS]:
         library.mysql_options(session, option, ctypes.byref(ctypes.c_bool(not given.skip_ssl)))
+    library.mysql_options(session, PROTOCOL, ctypes.byref(ctypes.c_uint(TCP)))
     library.mysql_options(session, AUTHORITY, given.ssl_ca)
     library.mysql_options(session, PLUGIN, given.default_auth)
     library.mysql_real_connect(session, given.h, given.u, given.p, None, int(given.P), None, ctypes.c_ulong(0))

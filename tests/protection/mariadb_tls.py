@@ -49,9 +49,9 @@ def loopback(printed):
     fails(GATE, way, f"{WRITE} --ssl-ca={CERTIFICATE}", "ERROR 2026", "name the authority only in the URL")
     # Under another name, the client refuses the certificate, before or after its login. The job hides that.
     for option in ["--default-auth=mysql_clear_password", ""]:
-        done, _ = hold(GATE, way, f"{WRITE}; {WRITE} -h 127.1 {option} || true", 7)
+        done, _ = hold(GATE, way, f"{WRITE}; {WRITE} -h localhost {option} || true", 7)
         assert done.returncode == 76 and "-h 127.0.0.1" in done.stderr, done
-    writes(GATE, way, f"{LENIENT} -h 127.1")
+    writes(GATE, way, f"{LENIENT} -h localhost")
     way = "--catch 127.0.0.1:3306=mysql://127.0.0.1:3307/app"
     fails(GATE, way, WRITE, "ERROR 2026", "--skip-ssl")
     writes(GATE, way, f"{WRITE} --skip-ssl")

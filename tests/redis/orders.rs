@@ -1,10 +1,14 @@
 //! A lock for each order at several active gates: what it costs etcd, and what is left afterwards.
 
+use parking_lot::Mutex;
+
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, ask};
 use crate::harness::redis::{Client, Server, says, setup, until};
 
 const PREFIX: &str = "/orders/";
+/// Each test keeps three servers busy. Side by side on two cores, etcd would miss the gates' deadline.
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 fn start(more: &str) -> (Etcd, Server, [Gate; 2]) {
     let (etcd, server) = (Etcd::one(), Server::start());
@@ -57,6 +61,7 @@ fn leaves_early(etcd: &Etcd, client: &mut Client, command: &str, staying: i64) {
 
 #[test]
 fn a_gate_leaves_an_order_early_and_stays_if_its_holder_comes_again() {
+    let _turn = ONE_AT_A_TIME.lock();
     let (etcd, _server, [one, two]) = start("forget_after: 1h");
     let old = &mut Client::holder(&one, 5);
     assert_eq!(old.ask("SET j:1 x"), "+OK");
@@ -71,6 +76,7 @@ fn a_gate_leaves_an_order_early_and_stays_if_its_holder_comes_again() {
 
 #[test]
 fn a_gate_with_many_resources_leaves_early_also_without_forgetting() {
+    let _turn = ONE_AT_A_TIME.lock();
     let (etcd, _server, [one, _]) = start("");
     let client = &mut Client::holder(&one, 5);
     pipeline(client, "SET o:# x", 0..64);
@@ -79,6 +85,7 @@ fn a_gate_with_many_resources_leaves_early_also_without_forgetting() {
 
 #[test]
 fn a_pipeline_takes_resources_from_another_gate_in_shared_transactions() {
+    let _turn = ONE_AT_A_TIME.lock();
     let (etcd, _server, [one, two]) = start("");
     for (token, command) in [(5, "SET o:# x"), (7, "MSET o:# x j:# x")] {
         // The first gate only joins, so it stays.
@@ -95,6 +102,7 @@ fn a_pipeline_takes_resources_from_another_gate_in_shared_transactions() {
 
 #[test]
 fn a_pipeline_that_comes_back_to_its_orders_joins_them_again_together() {
+    let _turn = ONE_AT_A_TIME.lock();
     let (etcd, _server, [one, _]) = start("forget_after: 1h");
     let before = etcd.control().revision();
     pipeline(&mut Client::holder(&one, 5), "SET o:# x", (0..400).chain(0..400));
@@ -104,6 +112,7 @@ fn a_pipeline_that_comes_back_to_its_orders_joins_them_again_together() {
 
 #[test]
 fn no_request_of_the_present_holder_fails_around_an_early_leave() {
+    let _turn = ONE_AT_A_TIME.lock();
     let (_etcd, _server, gates) = start("forget_after: 1h");
     std::thread::scope(|scope| {
         for (order, gate) in gates.iter().cycle().take(4).enumerate() {
@@ -123,6 +132,7 @@ fn no_request_of_the_present_holder_fails_around_an_early_leave() {
 
 #[test]
 fn many_marks_go_with_few_writes_of_the_floors_and_each_by_its_own_rule() {
+    let _turn = ONE_AT_A_TIME.lock();
     let (etcd, _server, [one, two]) = start("forget_after: 4s");
     // More than two pages, whose names begin alike for different lengths.
     let names = (0..5000).map(|n| format!("o/a/long/beginning/{n}"));
