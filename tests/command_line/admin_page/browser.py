@@ -20,7 +20,8 @@ class Browser:
     def __init__(self, folder):
         program = shutil.which(os.environ.get("CHROMIUM", "chromium"))
         assert program, "chromium is missing. Run .ci/setup, or put its path into CHROMIUM"
-        flags = FLAGS + [f"--user-data-dir={folder}/browser"] + (["--no-sandbox"] if os.geteuid() == 0 else [])
+        # The sandbox works neither for root nor without namespaces. The browser opens only the test's own pages.
+        flags = [*FLAGS, f"--user-data-dir={folder}/browser", "--no-sandbox"]
         # Chromium reads commands from descriptor 3 and answers on 4.
         command = ["sh", "-c", 'exec "$@" 3<&0 4>&1 </dev/null >/dev/null 2>&1', "sh", program, *flags, "about:blank"]
         self.process = subprocess.Popen(
