@@ -4,6 +4,10 @@
 /// How the detail of a stale token begins if the mark is above the tokens of its lock service. `hold` and the page
 /// look for these words.
 pub(crate) const WENT_BACK: &str = "tokens went back in the lock service";
+/// How the detail of `upstream-failed` begins if the gate has stopped a statement for a passing cause. `hold` looks for
+/// these words.
+pub(crate) const INTERRUPTED: &str =
+    "the gate has interrupted the statement, and a part of it may be committed";
 
 /// The value of `Fencegate-Reason`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -49,6 +53,31 @@ pub enum Reason {
 }
 
 impl Reason {
+    /// Whether clients send the request again. So the gate gives such a reason only if the request has no effect.
+    pub(crate) fn invites_retry(self) -> bool {
+        match self {
+            Reason::Draining
+            | Reason::StoreUnavailable
+            | Reason::NotOwner
+            | Reason::Overloaded
+            | Reason::UpstreamUnreachable => true,
+            Reason::StaleToken
+            | Reason::MissingToken
+            | Reason::MalformedToken
+            | Reason::AmbiguousPath
+            | Reason::MethodOverride
+            | Reason::BadRequest
+            | Reason::StepTooLarge
+            | Reason::UnknownToken
+            | Reason::UnmatchedWrite
+            | Reason::NotAllowed
+            | Reason::UpgradeRefused
+            | Reason::UpstreamFailed
+            | Reason::UpstreamTimeout
+            | Reason::WrongLock => false,
+        }
+    }
+
     /// The word on the wire, as in `Fencegate-Reason`.
     #[must_use]
     pub fn as_str(self) -> &'static str {

@@ -44,6 +44,12 @@ pub trait Conversation: Clone + Send + Sync {
     /// Whether the server's last answer said that a transaction is open.
     fn in_transaction(&self) -> bool;
 
+    /// Whether it is certain that no part of the last statement is committed, if the client sends nothing more.
+    #[doc(hidden)]
+    fn is_aborted(&self) -> bool {
+        false
+    }
+
     /// Whether only a part of the client's last message was sent.
     fn is_sending(&self) -> bool;
 

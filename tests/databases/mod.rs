@@ -51,6 +51,7 @@ mod transactions_faults;
 mod transactions_mysql;
 mod transactions_postgres;
 mod transactions_services;
+mod try_again;
 mod verdicts;
 mod warnings;
 mod without_etcd;

@@ -15,6 +15,7 @@ use tokio::time::{sleep, timeout};
 
 use super::Dialect;
 use super::cancelling::{CANCEL_MAX, cancel_until, lapsed, overdue};
+use super::effect::{Effect, UNKNOWN};
 use super::holder::Holder;
 use super::last_answers::LastAnswers;
 use super::link::{End, Link, drop_own_answer, send_server};
@@ -27,6 +28,10 @@ use crate::wire::conversation::{Activity, Conversation};
 
 /// Ends a session for this reason.
 pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) {
+    // No fence waits for such a statement, so nobody reads its answer. The server may still commit it.
+    let runs_unfenced = session.is_fenced()
+        && !session.has_fences()
+        && session.link.conversation.activity() != Activity::Idle;
     let Session {
         dialect,
         mut holder,
@@ -62,10 +67,16 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
         has_unsent: !outbox.is_empty(),
         is_broken,
     };
+    let mut effect = Effect::Nothing;
     match flight.filter(|flight| flight.is_committed() || holder.is_overruled()) {
         None => {
             drain.close().await;
             record.ended();
+            if runs_unfenced && is_broken {
+                refusal = Some(Doubt::Broken.refusal());
+            } else if runs_unfenced {
+                effect = Effect::Unknown;
+            }
         }
         Some(flight) => {
             let was_at_work = drain.conversation.activity() != Activity::Idle;
@@ -79,6 +90,7 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
             match settled {
                 Ok(()) => {
                     let _in_time = timeout(CANCEL_MAX, dialect.cancels_ended()).await;
+                    effect = last.effect(drain.conversation.is_aborted() && holder.gap().is_none());
                     let is_interrupted =
                         flight.is_fenced_write() && (was_at_work || drain.conversation.is_interrupted());
                     if is_interrupted && !drain.has_unsent && !is_overdue {
@@ -90,21 +102,19 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
                     match holder.gap().filter(|_| is_interrupted) {
                         Some(why) => {
                             holder.leave_running(flight, &mut record, &why);
-                            last.is_incomplete = true;
+                            effect = Effect::Unknown;
                         }
                         None => flight.settle(),
                     }
                     record.ended();
                 }
                 Err(doubt) => {
-                    let (reason, why) = doubt.words();
+                    let reason = refusal.insert(doubt.refusal()).reason;
                     // The reset comes before the doubt begins, because the kernel could send bytes until then.
                     drop(drain);
                     holder.lose(flight, record, reason);
                     let _in_time =
                         timeout(CANCEL_MAX, dialect.cancel(holder.gate(), doubt == Doubt::Broken)).await;
-                    let detail = format!("{why}; {UNKNOWN}");
-                    refusal = Some(Refusal::new(reason, detail));
                 }
             }
         }
@@ -112,17 +122,11 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
     let Some(refusal) = refusal else {
         return client.stream.close();
     };
-    let mut reason = refusal.reason;
-    let mut text = match was_closed_idle {
+    let text = match was_closed_idle {
         true => holder.refuse_uncounted(&refusal),
         false => holder.refuse(&refusal),
     };
-    // A refusal would tell the client that its statements without an answer had no effect.
-    if last.is_incomplete && !matches!(reason, Reason::UpstreamFailed | Reason::UpstreamTimeout) {
-        let cause = text.trim_start_matches("fencegate: ");
-        text = format!("fencegate: upstream-failed: {UNKNOWN}; the session ended with {cause}");
-        reason = Reason::UpstreamFailed;
-    }
+    let (reason, text) = effect.error(refusal.reason, text, "session");
     idle.rest();
     let patience = if holder.gate().phase.is_closed() {
         STOPPING_MAX
@@ -151,8 +155,8 @@ enum Doubt {
 }
 
 impl Doubt {
-    fn words(self) -> (Reason, &'static str) {
-        match self {
+    fn refusal(self) -> Refusal {
+        let (reason, why) = match self {
             Doubt::Broken => (Reason::UpstreamFailed, "the connection to the server broke"),
             Doubt::Silent => (
                 Reason::UpstreamTimeout,
@@ -162,7 +166,8 @@ impl Doubt {
                 Reason::UpstreamFailed,
                 "this instance has stopped being the owner",
             ),
-        }
+        };
+        Refusal::new(reason, format!("{why}; {UNKNOWN}"))
     }
 }
 
@@ -299,7 +304,6 @@ impl<C: Conversation> Drain<C> {
     }
 }
 
-pub(super) const UNKNOWN: &str = "the last statements may or may not have taken effect";
 /// How long the error waits for a client that is paused.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 /// The same while the listener stops.

@@ -1,5 +1,6 @@
 //! What the client of a session that ends still gets: the answers to its last statements, and the error.
 
+use super::effect::Effect;
 use super::link::ClientLink;
 use crate::base::Reason;
 use crate::wire::conversation::{Activity, Conversation, Upcoming};
@@ -59,6 +60,19 @@ impl<C: Conversation> LastAnswers<C> {
         if !self.is_full {
             self.bytes.extend_from_slice(piece);
             self.seen.clone_from(after);
+        }
+    }
+
+    /// Of the statements that the gate's error answers, once the server has finished. `is_aborted` says that the server
+    /// has undone all their work.
+    pub(super) fn effect(&self, is_aborted: bool) -> Effect {
+        let seen = self.failure.as_ref().map_or(&self.seen, |failure| &failure.seen);
+        if self.is_incomplete {
+            Effect::Unknown
+        } else if is_aborted || seen.activity() == Activity::Idle {
+            Effect::Nothing
+        } else {
+            Effect::Partial
         }
     }
 

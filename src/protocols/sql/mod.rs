@@ -7,6 +7,7 @@
 //! `proof/` ends the sessions whose answers are lost.
 
 mod cancelling;
+mod effect;
 mod ending;
 mod explain;
 mod harmless;

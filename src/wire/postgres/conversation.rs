@@ -291,6 +291,15 @@ impl Conversation for PostgresConversation {
         self.transaction.is_some()
     }
 
+    fn is_aborted(&self) -> bool {
+        // A procedure can't commit inside a transaction block, and can't read a COPY from the client.
+        match self.activity() {
+            Activity::Idle => self.status() == b'E',
+            Activity::Unfinished => self.copy == CopyIn::Data && !self.may_owe_less,
+            Activity::Working | Activity::Closing => false,
+        }
+    }
+
     fn is_sending(&self) -> bool {
         self.sending.1 > 0 || self.kind == SessionKind::Encrypted
     }

@@ -65,6 +65,17 @@ fn a_command_that_the_gate_unblocks_stays_in_doubt_also_after_a_crash() {
 }
 
 #[test]
+fn a_command_without_a_fence_that_a_stop_unblocks_may_still_run_too() {
+    let server = with_module();
+    let rules = RULES.replace("drain_timeout: 10s", "mode: observe");
+    let gate = setup(&rules).version(2).start(server.port);
+    let mut client = holder(&gate);
+    begin(&server, &mut client, "THREADS.BSET");
+    gate.signal(libc::SIGTERM);
+    says(&client.reply(), &["-FENCED upstream", "may still carry it out"]);
+}
+
+#[test]
 fn a_command_that_another_client_unblocks_stays_in_doubt() {
     let server = with_module();
     let gate = patient().start(server.port);

@@ -27,7 +27,12 @@ pub(super) struct LastCommand {
 }
 
 impl LastCommand {
-    /// Whether a command may still take effect after this reply, which the server gave in a module's place.
+    /// Whether this blocking command, with or without a fence, may still write after it was unblocked.
+    pub(super) fn writes_in_module(&self, reply: &PendingReply<'_>) -> bool {
+        self.blocks_in_module && (reply.is_fenced_write() || self.writes_without_token)
+    }
+
+    /// Whether a fenced write may still take effect after this reply, which the server gave in a module's place.
     #[inline]
     pub(super) fn may_still_run(&self, reply: &PendingReply<'_>, frame: &Frame) -> bool {
         frame.is_broken_off()

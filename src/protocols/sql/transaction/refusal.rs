@@ -15,7 +15,7 @@ use crate::gate::OUTDATED;
 use crate::gate::admission::Refusal;
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::cancelling::{cancel_until, lapsed, overdue};
-use crate::protocols::sql::ending::UNKNOWN;
+use crate::protocols::sql::effect::Effect;
 use crate::protocols::sql::holder::text_for_client;
 use crate::protocols::sql::link::{End, Link};
 use crate::protocols::sql::session::Session;
@@ -51,10 +51,14 @@ impl<C: Conversation> Transactions<C> {
             // A server may only warn that it has stopped waiting for another one.
             session.link.conversation.set_interrupted(true);
             if session.holder.gap().is_some() {
-                failure = of_unknown_effect(&failure);
+                failure = with_effect(&failure, Effect::Unknown);
             }
         }
-        let Some((rest, mut is_calm)) = quiesce(session, &failure).await else {
+        let of_cancelled = match session.is_fenced() {
+            true => with_effect(&failure, Effect::Partial),
+            false => failure.clone(),
+        };
+        let Some((rest, mut is_calm)) = quiesce(session, &of_cancelled).await else {
             return Err(end);
         };
         let patience = session.holder.gate().settings.response_timeout;
@@ -169,11 +173,11 @@ async fn quiesce<D: Transactional>(session: &mut Session<'_, D>, failure: &Failu
 }
 
 /// A refusal would tell the client that its cancelled statement had no effect.
-fn of_unknown_effect(failure: &Failure) -> Failure {
-    let cause = failure.text.trim_start_matches("fencegate: ");
+fn with_effect(failure: &Failure, effect: Effect) -> Failure {
+    let (reason, text) = effect.error(failure.reason, failure.text.to_string(), "transaction");
     Failure {
-        reason: Reason::UpstreamFailed,
-        text: format!("fencegate: upstream-failed: {UNKNOWN}; the transaction ended with {cause}").into(),
+        reason,
+        text: text.into(),
         is_told: false,
     }
 }

@@ -159,7 +159,10 @@ impl<'a> Relay<'a> {
             ReplyKind::AssumedMulti => self.note_assumed_multi(reply.request.ends, fine),
             ReplyKind::Quit => self.is_ending = true,
             ReplyKind::Blocking { unblocking: Some(_) } if !fine => {
-                self.tell_why_unblocked(&reply, self.last.may_still_run(&reply, frame));
+                self.tell_why_unblocked(
+                    &reply,
+                    self.last.writes_in_module(&reply) && frame.is_broken_off(),
+                );
             }
             ReplyKind::Multi if fine => self.profile.transaction = Some(Transaction::default()),
             ReplyKind::Discard if fine => self.profile.end_transaction(),
