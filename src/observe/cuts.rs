@@ -21,6 +21,8 @@ pub(crate) enum CutReason {
     MessageUnread,
     #[error("the backend's answer did not go on within upstream.response_timeout")]
     AnswerPaused,
+    #[error("the backend began its answer before it had the whole write, and did not go on with it")]
+    EarlyAnswerPaused,
     #[error("the backend's answer broke off")]
     AnswerBroke,
     #[error("the request's body is malformed, or stopped for longer than limits.idle_timeout")]

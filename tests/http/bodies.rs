@@ -1,6 +1,7 @@
 //! Bodies are streamed in both directions with bounded memory. The gate holds back only the last piece, and
 //! can cut an upload at once (rule S5 of `contributing/design.md`).
 
+mod early_success;
 mod own_ends;
 
 use std::io::{Read, Write};

@@ -117,6 +117,21 @@ impl Answer {
         )
     }
 
+    /// The same for a write that may have taken effect. Clients and proxies would repeat it after a 503.
+    pub(crate) fn with_doubt(mut self) -> Answer {
+        let refusal = &mut self.refusal;
+        if refusal.reason.invites_retry() {
+            refusal.detail = format!(
+                "the backend has a part of the write, which may be enough; the write was cut with {}: {}",
+                refusal.reason.as_str(),
+                refusal.detail
+            );
+            refusal.reason = Reason::UpstreamFailed;
+        }
+        self.in_doubt = true;
+        self
+    }
+
     /// The status on the wire.
     #[must_use]
     pub fn status(&self) -> u16 {

@@ -19,6 +19,16 @@ pub(crate) enum BodyEnd {
     Unknown,
 }
 
+/// What HTTP's framing holds.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Payload {
+    Data,
+    /// An object in S3's own framing, `aws-chunked`.
+    AwsChunks,
+    /// The same for an object without a byte. A store need not read that.
+    EmptyAwsChunks,
+}
+
 /// The ends of the names of fields that give a body another length, that have it unpacked, or that take the
 /// data from another place.
 const UNUSUAL_FIELDS: &[&str] = &["-length", "-size", "-extract", "-source", "-from", "-rename"];

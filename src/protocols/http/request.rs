@@ -1,7 +1,7 @@
 //! What the gate keeps of a request's head after it has read the head.
 
 use super::answer::Answer;
-use super::body_end::BodyEnd;
+use super::body_end::{BodyEnd, Payload};
 use super::{Settings, Upgrades};
 use crate::base::Reason;
 use crate::base::buf::BUF_MIN;
@@ -25,6 +25,7 @@ pub struct Facts {
     pub framing: Framing,
     /// Where the body of a write ends for the backend.
     pub(crate) body_end: BodyEnd,
+    pub(crate) payload: Payload,
     /// What the answer tells a client that has said who holds its lock.
     pub(crate) fencing: Option<Fencing>,
     /// The client keeps its connection.
@@ -55,6 +56,7 @@ impl Facts {
             version: head.version,
             framing: head.framing,
             body_end: BodyEnd::LastByte,
+            payload: Payload::Data,
             fencing: None,
             keep_alive: head.keep_alive,
             expect_continue: head.expect_continue,
@@ -81,6 +83,12 @@ impl Facts {
                 }
                 14 if is_named(field.name, b"fencing-holder") => facts.fencing = Some(Fencing::Ok),
                 19 => facts.conditional |= field.name.eq_ignore_ascii_case("if-unmodified-since"),
+                28 if is_named(field.name, b"x-amz-decoded-content-length") => {
+                    facts.payload = match field.value {
+                        b"0" => Payload::EmptyAwsChunks,
+                        _ => Payload::AwsChunks,
+                    };
+                }
                 _ => {}
             }
         }

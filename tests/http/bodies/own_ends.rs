@@ -13,10 +13,10 @@ use crate::harness::gate::{
     self, Conn, Gate, OK, PATIENCE, RawBackend, Reply, Setup, Stub, ask, h2, head, pattern, put, read_head,
 };
 
-const CHUNKED: (&str, &str) = ("Transfer-Encoding", "chunked");
+pub(super) const CHUNKED: (&str, &str) = ("Transfer-Encoding", "chunked");
 
 /// The receiver gets the connection of a write with token 33 once its body has had the text `enough`.
-fn start(setup: Setup, enough: &'static str) -> (Gate, Receiver<TcpStream>) {
+pub(super) fn start(setup: Setup, enough: &'static str) -> (Gate, Receiver<TcpStream>) {
     let (sender, at_work) = channel();
     let backend = RawBackend::start(move |_, mut reader, mut writer| {
         while let Ok(Some(request)) = read_head(&mut reader) {
@@ -38,18 +38,18 @@ fn start(setup: Setup, enough: &'static str) -> (Gate, Receiver<TcpStream>) {
 }
 
 /// For a client that speaks HTTP/2 itself.
-fn without_translator() -> Setup {
+pub(super) fn without_translator() -> Setup {
     long_settle_after().front(gate::Front::Http1)
 }
 
-fn begin_json(gate: &Gate) -> Conn {
+pub(super) fn begin_json(gate: &Gate) -> Conn {
     let mut old = Conn::open(gate.port);
     old.send(head("POST", "/orders/1", Some(33), None, &[CHUNKED]) + "2\r\n{}\r\n");
     old
 }
 
 #[track_caller]
-fn assert_new_holder_waits(gate: &Gate, what: &str) {
+pub(super) fn assert_new_holder_waits(gate: &Gate, what: &str) {
     assert_eq!(
         gate.try_raise("bucket/orders", 34, "100ms").status / 100,
         5,
@@ -185,7 +185,7 @@ fn an_early_answer_settles_such_a_write_only_when_it_is_whole() {
     let mut old = begin_json(&gate);
     let mut store = at_work.recv_timeout(PATIENCE).unwrap();
     store
-        .write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\no")
+        .write_all(b"HTTP/1.1 409 No\r\nContent-Length: 2\r\n\r\no")
         .unwrap();
     old.read_head().unwrap();
     assert_new_holder_waits(&gate, "half an answer");
@@ -199,7 +199,10 @@ fn a_stop_cuts_such_a_write_and_is_clean() {
     let mut old = begin_json(&gate);
     stub.wait_for_head(33);
     assert_eq!(gate.stop(), Some(0), "{}", gate.log());
-    assert_eq!(old.reply().is(503, "draining").json()["applied"], "unknown");
+    assert_eq!(
+        old.reply().is(502, "upstream-failed").json()["applied"],
+        "unknown"
+    );
 }
 
 /// The gate holds the end of these back, so it can reset their connection.

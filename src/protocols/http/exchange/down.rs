@@ -24,7 +24,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             && match self.answer {
                 Progress::Head { .. } => true,
                 Progress::Body { .. } => self.client_gone || self.side.has_room(),
-                Progress::Switched | Progress::Done => false,
+                Progress::EarlySuccess | Progress::Switched | Progress::Done => false,
             }
     }
 
@@ -86,7 +86,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     }
 
     /// Reads the inbox as far as it goes.
-    fn read_answer(&mut self) -> Step<'k> {
+    pub(super) fn read_answer(&mut self) -> Step<'k> {
         while let Some(conn) = &mut self.conn {
             match &mut self.answer {
                 Progress::Head { searched } => {
@@ -103,7 +103,9 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                     let mut inbox = std::mem::take(&mut conn.inbox);
                     let taken = self.take_head(&inbox.filled()[..end]);
                     taken.map_err(|detail| self.lose_answer(detail))?;
-                    inbox.consume(end);
+                    if !matches!(self.answer, Progress::EarlySuccess) {
+                        inbox.consume(end);
+                    }
                     if let Some(conn) = &mut self.conn {
                         conn.inbox = inbox;
                     }
@@ -138,7 +140,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                         return Err(self.lose_answer(format!("the body of the backend's answer: {error}")));
                     }
                 },
-                Progress::Switched | Progress::Done => break,
+                Progress::EarlySuccess | Progress::Switched | Progress::Done => break,
             }
         }
         Ok(true)
@@ -175,6 +177,8 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 self.side.hint(&head);
             }
             Progress::Head { searched: 0 }
+        } else if self.is_early_success(head.status) {
+            Progress::EarlySuccess
         } else if head.status != 101 {
             self.begin_answer(&head)
         } else if facts.upgrade && self.is_sent {

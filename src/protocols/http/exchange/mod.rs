@@ -5,9 +5,11 @@
 //!
 //! `up.rs` sends the request, and `tail.rs` holds back its end. `down.rs` passes the answer on, `wait.rs` knows the
 //! time limits, `cut_write.rs` waits for the backend after a cut, and `tunnel.rs` relays an upgraded connection.
+//! `early_success.rs` checks a 2xx that comes before the end of a write.
 
 mod cut_write;
 mod down;
+mod early_success;
 mod tail;
 mod tunnel;
 mod up;
@@ -114,6 +116,10 @@ pub(crate) struct Exchange<'a, 'k, S> {
     is_exposed: bool,
     /// The backend has taken the whole request.
     is_sent: bool,
+    /// It has answered before that, but lacked only framing.
+    backend_has_data: bool,
+    /// The head waits a moment for its small body: see [`up::gathers`].
+    is_gathering: bool,
     /// The backend gets nothing more of the request, because it has answered already or takes nothing more.
     stop_sending: bool,
     /// The backend's socket has been full at least once.
@@ -161,6 +167,8 @@ struct RaiseWait {
 enum Progress {
     /// Its head is still to come. The first `searched` bytes in the inbox don't hold its end.
     Head { searched: usize },
+    /// Its head is a 2xx, and stays in the inbox until it is known to be true.
+    EarlySuccess,
     /// Its body is coming.
     Body {
         reader: BodyReader,
@@ -206,6 +214,8 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
                 false => tail::with_head(facts.body_end, outbox.filled()),
             },
             is_exposed: false,
+            backend_has_data: false,
+            is_gathering: !side.is_whole() && up::gathers(&facts),
             gate,
             core,
             owes_continue: facts.expect_continue && !side.is_whole(),
@@ -252,6 +262,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             let answer_moved = self.pull_answer()? | self.push_answer()?;
             match self.answer {
                 Progress::Switched => return Box::pin(self.tunnel()).await,
+                Progress::EarlySuccess => Box::pin(self.check_early_success()).await?,
                 Progress::Done if self.side.is_empty() || self.client_gone => return self.answered(),
                 _ => {}
             }
@@ -294,6 +305,11 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         self.is_exposed
             && !(self.is_sent || self.stop_sending || self.commits_at_first_byte)
             && self.flight.as_ref().is_some_and(Flight::is_committed)
+    }
+
+    /// Whether the backend has only a part of a write, and gets no more.
+    fn is_broken_off(&self) -> bool {
+        self.stop_sending && self.about.facts.write && !self.backend_has_data
     }
 
     fn cut_if_stale(&mut self) -> Result<(), Failure<'k>> {
@@ -341,6 +357,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         self.gate.upstream_failures().count(answer.refusal.reason);
         if !self.client_gone {
             self.cut_reason = Some(match answer.refusal.reason {
+                Reason::UpstreamTimeout if self.is_broken_off() => CutReason::EarlyAnswerPaused,
                 Reason::UpstreamTimeout => CutReason::AnswerPaused,
                 Reason::BadRequest => CutReason::RequestBroke,
                 _ => CutReason::AnswerBroke,
@@ -372,7 +389,9 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
     /// Unless the write is exposed, the backend's connection is reset, so that nothing more of it leaves.
     fn refuse(&mut self, mut answer: Answer) -> Failure<'k> {
         self.watch = None;
-        answer.in_doubt = self.is_exposed;
+        if self.is_exposed {
+            answer = answer.with_doubt();
+        }
         if !self.needs_orderly_cut() {
             self.conn = None;
             self.flight = None;

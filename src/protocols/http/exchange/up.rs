@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use super::super::Gate;
 use super::super::answer::Answer;
+use super::super::body_end::BodyEnd;
 use super::super::credentials::SignedChunks;
 use super::super::request::Facts;
 use super::super::side::{ClientSide, Pulled};
@@ -35,6 +36,17 @@ pub(crate) fn open_request<S: ClientSide>(
     }
     through(chunks, side, outbox, |side, inbox| side.open(facts, inbox, gate))
 }
+
+/// Whether the head should leave together with its body. Many clients send the two apart. A backend that doesn't need
+/// the body could answer in between, and the gate could not trust that success.
+pub(super) fn gathers(facts: &Facts) -> bool {
+    facts.body_end == BodyEnd::Unknown
+        && !facts.expect_continue
+        && matches!(facts.framing, Framing::Length(len) if len <= GATHERED_MAX)
+}
+
+/// Less than `SPLICED_MIN`, because a body is spliced only behind its head.
+const GATHERED_MAX: u64 = 8 * 1024;
 
 /// Rewrites what `read` gets from the client. If the client's side is whole after that, so is the outbox.
 #[cold]
@@ -67,7 +79,8 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
 
     /// Whether nothing may go to the backend before the client's body has ended.
     pub(super) fn holds_head(&self) -> bool {
-        self.chunks.as_deref().is_some_and(SignedChunks::holds_head)
+        self.is_gathering && !self.side.is_whole()
+            || self.chunks.as_deref().is_some_and(SignedChunks::holds_head)
     }
 
     /// Reads a piece of a large body without copying it. `None` if that isn't possible.
@@ -97,9 +110,13 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     }
 
     pub(super) fn pull_request(&mut self) -> Step<'k> {
-        if !self.wants_request() {
-            return Ok(false);
+        match self.wants_request() {
+            true => self.read_request(),
+            false => Ok(false),
         }
+    }
+
+    pub(super) fn read_request(&mut self) -> Step<'k> {
         self.decide_end();
         let gate = self.gate;
         let pulled = match &mut self.chunks {

@@ -15,6 +15,10 @@ use crate::wire::http1::Version;
 /// The gate gives its own 100 if the backend has given none after this time. Some clients never send their
 /// body without it.
 const CONTINUE_AFTER: Duration = Duration::from_secs(1);
+/// So long a head waits for the next piece of its small body.
+const GATHER_MAX: Duration = Duration::from_millis(100);
+/// An answer to a part of a write may pause for so long. Its backend may be waiting for the rest, which never comes.
+const EARLY_ANSWER_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// While a newer holder waits for the end of an answer, the client must take so many bytes in each window.
 /// Otherwise it is dropped, and the rest of the answer is read without it.
 const RAISE_WINDOW_BYTES: usize = 64 * 1024;
@@ -40,6 +44,8 @@ enum Woken {
 enum Limit {
     /// The client must go on with its body.
     Upload,
+    /// The head no longer waits for its body.
+    Gathering,
     /// The backend must take the request, and begin its answer.
     Head,
     /// The backend must go on with its answer.
@@ -148,6 +154,12 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             // The client is late, not the backend, so the write is not in doubt.
             _ => reading(),
         };
+        if self.is_gathering && !self.side.is_whole() {
+            next = next.min((self.request_moved_at + GATHER_MAX, Limit::Gathering));
+        }
+        if self.is_broken_off() && next.1 == Limit::Body && self.wants_answer() {
+            next = next.min((self.answer_moved_at + EARLY_ANSWER_PAUSE_MAX, Limit::Body));
+        }
         if self.owes_continue && self.about.facts.version == Version::V11 {
             // A backend without the head can't give one.
             let patience = if self.holds_head() {
@@ -205,6 +217,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             Limit::Upload => {
                 let detail = "the body stopped for longer than idle_timeout";
                 Err(self.break_off(Answer::bad_request(408, detail)))
+            }
+            Limit::Gathering => {
+                self.is_gathering = false;
+                Ok(())
             }
             Limit::Head if self.backend_still_reads() => Ok(()),
             Limit::Head | Limit::Body => {

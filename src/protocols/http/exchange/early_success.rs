@@ -1,0 +1,123 @@
+//! A 2xx that comes before the backend has got the whole write (S5).
+//!
+//! The gate sends no data after an answer, because nothing would tell when that data has settled. So the success is true
+//! only if all that is missing is the end of the body's framing. Otherwise the write is in doubt, and its client is told so.
+
+use std::future::poll_fn;
+use std::time::Duration;
+
+use memchr::memmem;
+
+use super::super::body_end::Payload;
+use super::super::side::ClientSide;
+use super::{Exchange, Failure, Progress};
+use crate::wire::http1::{BodyReader, Framing, Piece};
+
+impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
+    #[inline]
+    pub(super) fn is_early_success(&self, status: u16) -> bool {
+        let facts = &self.about.facts;
+        facts.write
+            && (200..300).contains(&status)
+            && !self.backend_has_data
+            && (!self.is_sent || self.kernel_has_unsent())
+    }
+
+    /// Passes the answer on if the backend has all data.
+    pub(super) async fn check_early_success(&mut self) -> Result<(), Failure<'k>> {
+        self.answer = Progress::Head { searched: 0 };
+        // An interim answer must have left before the gate can give its own.
+        self.push_answer()?;
+        if !self.lacks_only_framing().await? {
+            return Err(self.fail_early_success());
+        }
+        self.backend_has_data = true;
+        // The rest of the answer may wait for the end of the framing.
+        self.push_request()?;
+        self.read_answer().map(drop)
+    }
+
+    #[inline]
+    fn kernel_has_unsent(&self) -> bool {
+        let conn = self.conn.as_ref().filter(|conn| conn.sent() > SENT_AT_ONCE);
+        conn.and_then(|conn| conn.stream().tcp_info())
+            .is_some_and(|info| info.unsent > 0)
+    }
+
+    /// Only the client knows whether more data follows, so this may wait for the end of its body.
+    async fn lacks_only_framing(&mut self) -> Result<bool, Failure<'k>> {
+        let facts = self.about.facts;
+        let is_chunked = facts.framing == Framing::Chunked;
+        let framing_max = match facts.payload {
+            // Unless the write is exposed, the gate holds back the last byte of the data.
+            _ if !self.is_exposed || self.chunks.is_some() || self.kernel_has_unsent() => return Ok(false),
+            Payload::EmptyAwsChunks => return Ok(true),
+            Payload::AwsChunks => AWS_END_MAX,
+            Payload::Data if is_chunked => CRLF.len(),
+            Payload::Data => return Ok(false),
+        };
+        let reading = async {
+            while !self.side.is_whole() && self.spliced.is_empty() && self.outbox.len() <= framing_max {
+                poll_fn(|cx| self.side.poll_pull(cx)).await;
+                self.read_request()?;
+                tokio::task::yield_now().await;
+            }
+            Ok(())
+        };
+        tokio::time::timeout(END_WAIT_MAX, reading)
+            .await
+            .unwrap_or(Ok(()))?;
+        Ok(self.side.is_whole()
+            && self.spliced.is_empty()
+            && !has_data(self.outbox.filled(), is_chunked, facts.payload))
+    }
+
+    fn fail_early_success(&mut self) -> Failure<'k> {
+        // The backend acts on a part of a body, so the write has passed its commit point.
+        self.is_exposed = true;
+        if let Some(flight) = &mut self.flight {
+            let _is_cut_already = flight.commit();
+        }
+        self.lose_answer(EARLY_SUCCESS)
+    }
+}
+
+/// Whether these last bytes of a body have more than framing.
+fn has_data(rest: &[u8], is_chunked: bool, payload: Payload) -> bool {
+    match (is_chunked, payload) {
+        (true, Payload::AwsChunks) => without_chunks(rest).is_none_or(|inner| precedes_last_chunk(&inner)),
+        _ => precedes_last_chunk(rest),
+    }
+}
+
+/// Whether more than a line break stands before the chunk of size 0.
+fn precedes_last_chunk(rest: &[u8]) -> bool {
+    memmem::rfind(rest, b"\r\n0").is_some_and(|at| at > 0)
+}
+
+/// `None` if the bytes begin in the middle of a chunk.
+fn without_chunks(rest: &[u8]) -> Option<Vec<u8>> {
+    let mut rest = rest.strip_prefix(CRLF).unwrap_or(rest);
+    let mut reader = BodyReader::new(Framing::Chunked, rest.len());
+    let mut payload = Vec::new();
+    loop {
+        match reader.next(rest).ok()? {
+            Piece::Data { skip, len } => {
+                payload.extend_from_slice(&rest[skip..skip + len]);
+                rest = &rest[skip + len..];
+            }
+            Piece::End { consumed, .. } => return (consumed == rest.len()).then_some(payload),
+            Piece::NeedMore { .. } => return None,
+        }
+    }
+}
+
+const CRLF: &[u8] = b"\r\n";
+/// More than the last chunk of S3, with its checksum and signatures.
+const AWS_END_MAX: usize = 1024;
+/// A client may also be waiting for the answer, and would never end its body.
+const END_WAIT_MAX: Duration = Duration::from_secs(2);
+/// So many bytes fit into any backend's window. A small write then needs no question to the kernel.
+const SENT_AT_ONCE: u64 = 14 * 1024;
+const EARLY_SUCCESS: &str = "the backend reported success before it had the whole body, and may have stored a part of it. \
+    Let the backend read the body before it answers, or send smaller requests";
