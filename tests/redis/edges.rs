@@ -102,7 +102,7 @@ fn who_is_not_authenticated_can_not_make_the_gate_keep_much() {
         client.send_bytes(&unfinished_command(first));
         says(
             &client.reply(),
-            &["-ERR Protocol error: unauthenticated multibulk length"],
+            &["-FENCED bad request: Protocol error: unauthenticated multibulk length"],
         );
         assert_eq!(client.reply(), "END");
     }

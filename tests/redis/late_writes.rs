@@ -587,7 +587,7 @@ fn typed_commands_are_fenced_like_all_others() {
     assert_eq!(client.replies(5), ["+OK", "+OK", "a b", "+OK", "END"]);
     let mut client = Client::of(gate.port);
     client.send_bytes(b"POST / HTTP/1.1\r\nHost: x\r\n\r\nSET free:1 x\r\n");
-    says(&client.reply(), &["-ERR Protocol error"]);
+    says(&client.reply(), &["-FENCED bad request: Protocol error"]);
     assert_eq!(client.reply(), "END");
     for bad in [
         &b"*3\r\n$3\r\nSET\r\n$8\r\norders:1\r\n$536870913\r\n"[..],
@@ -596,7 +596,7 @@ fn typed_commands_are_fenced_like_all_others() {
     ] {
         let mut client = Client::of(gate.port);
         client.send_bytes(bad);
-        says(&client.reply(), &["-ERR Protocol error"]);
+        says(&client.reply(), &["-FENCED bad request: Protocol error"]);
         assert_eq!(client.reply(), "END");
     }
 }

@@ -150,7 +150,7 @@ fn a_connection_that_carries_the_servers_writes_takes_none() {
     // A refused SYNC gets a normal error reply, and the connection stays usable.
     let mut client = Client::of(gate.port);
     assert_eq!(client.ask("MULTI"), "+OK");
-    assert!(client.ask("SYNC").starts_with("-ERR"));
+    assert!(client.ask("SYNC").starts_with("-FENCED not allowed"));
     assert!(client.ask("EXEC").starts_with("-EXECABORT"));
     assert_eq!(client.ask("PING"), "+PONG");
 }

@@ -17,7 +17,7 @@ use crate::protocols::redis::command::{ConnectionCommand, SubscriptionKind};
 use crate::protocols::redis::credentials::{TOUCHES_SECRETS, touches_secrets};
 use crate::protocols::redis::error_reply::ErrorReply;
 use crate::protocols::redis::sentinel::{NO_SENTINEL, asks_for_addresses, may_be_an_event};
-use crate::wire::resp::{write_command, write_error};
+use crate::wire::resp::{BULK_BYTES_MAX, ProtocolError, WORDS_MAX, write_command, write_error};
 
 /// Takes what the client has sent. False if there was nothing to take.
 pub(super) async fn take_commands(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<bool, End> {
@@ -59,7 +59,7 @@ async fn take_command(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<bool, 
         Ok(Some(command)) => command,
         Ok(None) => return Ok(false),
         Err(error) => {
-            answer_error(relay, &format!("ERR Protocol error: {error}"));
+            relay.refuse(&unreadable(error));
             relay.is_ending = true;
             return Ok(true);
         }
@@ -104,9 +104,8 @@ async fn decide<'a>(relay: &mut Relay<'a>, judge: &mut Judge, received: &Receive
     }
     let leaves_monitor = matches!(command, Some(ConnectionCommand::Quit | ConnectionCommand::Reset));
     if relay.server.state.is_monitor && !leaves_monitor {
-        return Err(NotSent::Error(
-            "ERR only QUIT and RESET are allowed after MONITOR".into(),
-        ));
+        let detail = "only QUIT and RESET are allowed after MONITOR";
+        return Err(ErrorReply::new(Reason::NotAllowed, detail).into());
     }
     if access::is_stranger(relay)
         && let Some(decision) = access::decide_for_stranger(relay, command, is_whole)?
@@ -287,9 +286,10 @@ fn hold_back(
                 relay.refuse(&ErrorReply::new(Reason::BadRequest, detail));
             }
             Some(false) => {
-                // This is the error of Redis. A client without the password must not fill the gate's
-                // memory.
-                answer_error(relay, "ERR Protocol error: unauthenticated multibulk length");
+                // A client without the password must not fill the gate's memory.
+                let detail =
+                    "Protocol error: unauthenticated multibulk length; log in before a large command";
+                relay.refuse(&ErrorReply::new(Reason::BadRequest, detail));
                 relay.is_ending = true;
                 return Ok(Disposition::NeedsMore);
             }
@@ -297,6 +297,18 @@ fn hold_back(
         NotSent::End(end) => return Err(end),
     }
     Ok(Disposition::Answered)
+}
+
+/// The detail begins with the words of Redis. The server's own limits may be higher than the gate's.
+#[cold]
+fn unreadable(error: ProtocolError) -> ErrorReply {
+    let cure = match error {
+        ProtocolError::Count => format!("; the gate takes at most {WORDS_MAX} words, so split the command"),
+        ProtocolError::Length => format!("; the gate takes at most {BULK_BYTES_MAX} bytes in a word"),
+        ProtocolError::LongInline => "; send the command as an array".into(),
+        _ => String::new(),
+    };
+    ErrorReply::new(Reason::BadRequest, format!("Protocol error: {error}{cure}"))
 }
 
 /// Answers with an error, as the server would write it.
@@ -324,12 +336,9 @@ fn take_piece(relay: &mut Relay<'_>) -> bool {
             }
             (piece.len(), ends)
         }
-        Err(_) => {
+        Err(error) => {
             give_up_half_come(relay);
-            answer_error(
-                relay,
-                "ERR Protocol error: a word of a command does not end where it should",
-            );
+            relay.refuse(&unreadable(error));
             return true;
         }
     };

@@ -29,9 +29,10 @@ pub(super) async fn decide<'a>(
 ) -> Decided<'a> {
     if relay.profile.transaction.is_some() && !command.fits_a_transaction() {
         relay.profile.abort_transaction();
-        return Err(NotSent::Error(
-            "ERR the gate does not take this command inside a transaction".into(),
-        ));
+        let detail = "the gate does not take this command inside a transaction; send it before MULTI";
+        return Err(ErrorReply::new(Reason::NotAllowed, detail)
+            .for_command(&String::from_utf8_lossy(words[0]))
+            .into());
     }
     let mut kind = match command {
         ConnectionCommand::Fence => return fence::decide(relay, &words[1..]),
