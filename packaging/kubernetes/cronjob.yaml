@@ -39,6 +39,7 @@ spec:
                 - hold
                 # The run fails unless the gate has checked its writes, and they have arrived.
                 - --strict
+                - --exact
                 - --lock=kubernetes:///nightly
                 # The job outlasts 25 s without the API server. After a crash, the next run waits for this time.
                 - --ttl=60s

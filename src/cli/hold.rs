@@ -15,14 +15,14 @@ use crate::hold::{self, DEFAULT_HEADER, Options, Wanted};
 #[derive(clap::Args)]
 #[command(
     after_help = "Exit codes: the command's own, or 128 plus the signal's number if a signal ended it; 75 another process has \
-    the lock; 76 the lock was lost, the term has ended, the gate refused a claim or a write, --direct refused a connection, or the command was unprotected under --strict; 125 hold itself failed; 126 the command can't be run; 127 the command \
+    the lock; 76 the lock was lost, the term has ended, the gate refused a claim or a write, --direct refused a connection, or the command was unprotected or has lost a write under --strict; 125 hold itself failed; 126 the command can't be run; 127 the command \
     doesn't exist."
 )]
 pub(super) struct Arguments {
     #[command(flatten)]
     common: Common,
     /// Don't warn that there is no --via or --catch: the command sends its token by itself, or needs none.
-    #[arg(long, conflicts_with_all = ["strict", "via", "catch", "direct"])]
+    #[arg(long, conflicts_with_all = ["strict", "exact", "via", "catch", "direct"])]
     no_via: bool,
     /// The command and its arguments.
     #[arg(required = true, last = true, value_name = "COMMAND")]
@@ -109,6 +109,9 @@ pub(super) struct Common {
     /// Fail if the command is unprotected, or if hold can't tell: with 125 before it starts, or with 76 in place of 0.
     #[arg(long)]
     strict: bool,
+    /// With --strict: only the same write, with the same data, makes up for one that has failed.
+    #[arg(long, requires = "strict")]
+    exact: bool,
 }
 
 /// The URLs, each with the names that follow it. Only the matches know the order of different options.
@@ -219,6 +222,7 @@ impl Common {
             header: self.header,
             claim: self.claim,
             strict: self.strict,
+            exact: self.exact,
             no_via: false,
             command,
         }

@@ -15,6 +15,7 @@ use crate::setup::verify::{Check, Conclusion, Findings, Risk, Search, Stopped, V
 
 #[derive(clap::Args)]
 #[command(
+    mut_arg("exact", |flag| flag.hide(true)),
     mut_arg("strict", |flag| flag.help("Also fail if a check that was asked for, as by --store, can't be made, or if the gate lets in a client whom the store refuses")),
     after_help = "Exit codes: 0 a late write was refused, and no check fails; 1 otherwise, and with --strict also if \
     --store could not be checked; 2 wrong arguments, or no \

@@ -45,7 +45,12 @@ pub(super) async fn judge(outcome: Result<u8, Stop>, ports: &Ports, plan: &Plan<
             LOST,
             format!("the command has reported success, but {cause}"),
         )),
-        None => Ok(0),
+        None => {
+            for write in review.unrepeated() {
+                say!("warning: a write may be missing, and only --exact makes that an error: {write}");
+            }
+            Ok(0)
+        }
     }
 }
 

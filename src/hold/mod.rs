@@ -56,6 +56,7 @@ use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
 use self::term::Term;
 pub(crate) use self::trial::{Token, Trial};
 pub(crate) use self::upstream::leads_to;
+use self::verdict::Strictness;
 use self::via::Via;
 pub(crate) use self::via::{NoReport, OwnPort, Question};
 use crate::base::clock::boot_now;
@@ -87,6 +88,7 @@ pub(crate) struct Options {
     pub(crate) header: String,
     pub(crate) claim: Vec<String>,
     pub(crate) strict: bool,
+    pub(crate) exact: bool,
     pub(crate) no_via: bool,
     pub(crate) command: Vec<OsString>,
 }
@@ -306,6 +308,14 @@ impl Plan<'_> {
             direct: Direct::read(&options.direct).map_err(|error| Stop::failed(error.to_string()))?,
             catches,
         })
+    }
+
+    fn strictness(&self) -> Strictness {
+        match (self.options.strict, self.options.exact) {
+            (false, _) => Strictness::Lenient,
+            (true, false) => Strictness::Strict,
+            (true, true) => Strictness::Exact,
+        }
     }
 
     /// The job's ways to gates, with their names in messages. The judge has them in this order.

@@ -77,7 +77,7 @@ pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Sto
         catches.collect(),
         term,
         &plan.options.header,
-        plan.options.strict,
+        plan.strictness(),
     )
     .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))
 }

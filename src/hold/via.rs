@@ -55,13 +55,14 @@ use self::opening::Link;
 use self::peer::{Denied, Guard};
 pub(crate) use self::question::{NoReport, OwnPort, Question};
 use self::reporting::Reporter;
+use self::session::Session;
 pub(super) use self::tcp_greeting::claim as claim_over_tcp;
 use self::warnings::Warnings;
 use super::arguments::ArgumentError;
 use super::presented::VARIABLES;
 use super::say::say;
 use super::term::{FOLLOWER, Term};
-use super::verdict::{Failure, Judge, Outcome, PortEvent, PortId, Request, Review, WayKind};
+use super::verdict::{Failure, Judge, PortEvent, PortId, Request, Review, Strictness, WayKind};
 use super::{DEFAULT_HEADER, SILENT_MAX};
 use crate::base::Moment;
 use crate::endpoint::{Endpoint, GATES, Protocol};
@@ -173,7 +174,7 @@ impl Ports {
         catches: Vec<(String, Endpoint)>,
         term: &Arc<Term>,
         header: &str,
-        is_strict: bool,
+        strictness: Strictness,
     ) -> io::Result<Ports> {
         let connections = Arc::default();
         let finishing = watch::Sender::new(false);
@@ -184,7 +185,7 @@ impl Ports {
             nodes: Arc::new(NodePorts::new(&connections, finishing.subscribe())),
             connections,
             finishing,
-            reporter: Arc::new(Reporter::new(Judge::new(is_strict))),
+            reporter: Arc::new(Reporter::new(Judge::new(strictness))),
             term: Arc::clone(term),
         };
         let guard = Arc::new(Guard::new(term.mark().to_owned()));
@@ -196,7 +197,7 @@ impl Ports {
                 term: Arc::clone(term),
                 header: header.to_owned(),
                 guard: Arc::clone(&guard),
-                is_strict,
+                is_strict: strictness >= Strictness::Strict,
                 reporter: Arc::clone(&ports.reporter),
                 warnings: Arc::new(Warnings::of(label)),
                 asked_at: Mutex::default(),
@@ -213,10 +214,12 @@ impl Ports {
             let label = format!("${}", via.variable);
             let gates = via.gate.for_each_port();
             let is_only_gate = gates.len() == 1;
-            let way = ports
-                .reporter
-                .judge()
-                .add_way(label.clone(), WayKind::Via, gates.len());
+            let way = ports.reporter.judge().add_way(
+                label.clone(),
+                WayKind::Via,
+                gates.len(),
+                via.gate.protocol != Protocol::Tcp,
+            );
             for (gate, endpoint) in gates.into_iter().enumerate() {
                 let listener = listen()?;
                 let number = listener.local_addr()?.port();
@@ -228,7 +231,12 @@ impl Ports {
             }
         }
         for (label, endpoint) in catches {
-            let way = ports.reporter.judge().add_way(label.clone(), WayKind::Catch, 1);
+            let way = ports.reporter.judge().add_way(
+                label.clone(),
+                WayKind::Catch,
+                1,
+                endpoint.protocol != Protocol::Tcp,
+            );
             let id = PortId {
                 way,
                 gate: 0,
@@ -340,8 +348,9 @@ impl Port {
         self.report(PortEvent::Used);
         let speaks_first = matches!(self.gate.protocol, Protocol::Http | Protocol::Postgres);
         if speaks_first && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
-            let failure = Failure::new(RefusalKind::Temporary, NO_TLS);
-            self.report_ended([Request::prelude("a connection")], &Outcome::Failed(failure));
+            let session = Session::open(self, Some(peer));
+            session.expect(Request::prelude("a connection"), ());
+            session.fail_all(&Failure::new(RefusalKind::Temporary, NO_TLS));
             return self.warn_of_tls("a client begins with TLS");
         }
         match self.gate.protocol {

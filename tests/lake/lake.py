@@ -68,7 +68,7 @@ class Lake:
             # The intruders come first, because then the step would succeed with the right lock.
             for kind, (hold, reason) in intruders.items() if step["writes"] else ():
                 outcome.intruders[kind] = self.intrude(hold + job, folder, reason)
-            self.work(tool, self.holding(tool.tables, "--strict") + job, folder, outcome)
+            self.work(tool, self.holding(tool.tables, "--strict", "--exact") + job, folder, outcome)
             yield step["name"], outcome
         shutil.rmtree(folder)
 

@@ -59,7 +59,7 @@ def redis_and_files():
     only_for_the_holder(steps, [client + command for command in commands], "store:6379")
     sh(JOB1, steps.as_holder(2, client + "--rdb dump", "store:6379"))
     for database, is_shared in [("", True), ("/1", False), ("/2", True)]:
-        hold = steps.hold.replace("--strict", "").replace("./job", "true")
+        hold = steps.hold.replace("--strict --exact", "").replace("./job", "true")
         said = sh(JOB1, f"LOCK_URL=redis://:administrator@{STORE.address}{database}; {hold} 2>&1")
         assert ("FLUSHDB would delete" in said) == is_shared, said
 

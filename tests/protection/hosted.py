@@ -56,7 +56,7 @@ def rds():
         sh(GATE, psql("admin"), steps.preparation)
     assert attempt(GATE, psql("nobody"), steps.preparation).returncode != 0
     assert "permission denied" in sh(JOB1, "! PGPASSWORD=nobody psql -h db -U nobody app_locks 2>&1")
-    sh(JOB1, steps.hold.split(" --via")[0].replace("--strict", "--no-via") + " -- true")
+    sh(JOB1, steps.hold.split(" --via")[0].replace("--strict --exact", "--no-via") + " -- true")
     assert attempt(GATE, psql("admin"), steps.lines("\\set", "DO")).returncode == 3
     assert "lacks the lines" in sh(STORE, f"! psql -h {DATA}/store/pg -U provider app 2>&1", steps.lines("\\set", "DO"))
 

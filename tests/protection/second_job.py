@@ -86,7 +86,7 @@ def postgres_and_bucket():
     # Neither gets into the other's data: not through its own listeners, and not through the other's.
     def succeeds(steps, ways, host, script):
         # Under --strict, the port that the script doesn't use would fail each run.
-        lock = steps.hold.split(" --via")[0].replace(" --strict", "")
+        lock = steps.hold.split(" --via")[0].replace(" --strict --exact", "")
         vias = ways.hold[ways.hold.index(" --via") :].replace("./job", f"sh -ec '{script}'")
         return attempt(host, lock + vias).returncode == 0
 

@@ -110,7 +110,7 @@ def certificates():
     steps.assert_open()
     certify("another", "pg/server")
     postgres.allow("")
-    assert "certificate" in sh(JOB1, f"! {steps.hold.split('--via')[0].replace('--strict', '')} --try -- true 2>&1")
+    assert "certificate" in sh(JOB1, f"! {steps.hold.split('--via')[0].replace('--strict --exact', '')} --try -- true 2>&1")
 
 
 RELEASED = """version: 1

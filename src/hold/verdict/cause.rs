@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::evidence::KEPT_MAX;
+use super::repetitions::KEPT_MAX;
 use crate::base::Moment;
 use crate::hold::printable::printable;
 use crate::report::Refusal;
@@ -29,6 +29,8 @@ pub(in crate::hold) enum Cause {
         printable(what)
     )]
     Missing { way: String, what: String, why: String },
+    #[error("--exact needs each write: {0}")]
+    Unrepeated(Unrepeated),
     #[error("{NO_EVIDENCE}: more than {KEPT_MAX} writes at {way} have failed")]
     TooManyFailures { way: String },
     #[error("{NO_EVIDENCE}: no request at {way} has gone through to the store; {ELSEWHERE}")]
@@ -36,6 +38,23 @@ pub(in crate::hold) enum Cause {
     /// It changes no exit code.
     #[error("its last request at {way} has failed: {why}")]
     LastRequest { way: String, why: String },
+}
+
+/// What only `--exact` objects to.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(in crate::hold) enum Unrepeated {
+    #[error(
+        "{} at {way} has failed, and the job has not sent the same again: {why}",
+        printable(what)
+    )]
+    Write {
+        way: String,
+        what: String,
+        why: String,
+        is_in_doubt: bool,
+    },
+    #[error("more than {KEPT_MAX} writes at {way} have failed, which is more than hold can compare")]
+    TooMany { way: String },
 }
 
 /// Writes that the gate or `hold` has turned away.

@@ -1,18 +1,19 @@
 //! Keeps the requests of one connection until they have ended, and passes each end on: to the [`Contact`] with its
-//! gate, and under `--strict` to its [`Transaction`].
+//! gate, and under `--strict` to its [`Transaction`] and its [`Writes`].
 
 use std::collections::VecDeque;
 
 use super::cause::Warning;
 use super::contact::Contact;
+use super::content::Part;
 use super::event::{End, Event, Outcome};
 use super::evidence::Evidence;
 use super::failure::Failure;
 use super::request::{Effect, Request, Sent, Target};
 use super::transaction::Transaction;
 use super::turns::Turns;
+use super::writes::{Client, Writes};
 use crate::base::Moment;
-use crate::report::RefusalKind;
 
 pub(in crate::hold) struct Connection {
     /// The requests without an answer, the oldest first.
@@ -22,6 +23,7 @@ pub(in crate::hold) struct Connection {
     has_client_ended: bool,
     is_closed: bool,
     transaction: Transaction,
+    writes: Writes,
     /// For plain TCP under `--strict`.
     turns: Option<Turns>,
 }
@@ -42,6 +44,7 @@ impl Connection {
             has_client_ended: false,
             is_closed: false,
             transaction: Transaction::new(port),
+            writes: Writes::default(),
             turns: None,
         }
     }
@@ -49,7 +52,8 @@ impl Connection {
     pub(super) fn note(&mut self, event: Event, context: &mut Context<'_>) -> Option<Warning> {
         let now = context.now;
         match event {
-            Event::Opened => {}
+            Event::Opened => context
+                .if_strict(|evidence| self.transaction.may_wait = !evidence.waiting_commands.is_empty()),
             Event::Delayed(delay) => self.transaction.delay = delay,
             Event::Command(command) => self.transaction.command = Some(command),
             Event::LogsIn { database, effect } => self.log_in(database, effect),
@@ -59,8 +63,14 @@ impl Connection {
             Event::PathExists => self.note_path(context),
             Event::Finished(outcome) => return self.finish(&outcome, context),
             Event::Unsent => self.drop_unsent(context),
-            Event::RolledBack => self.transaction.roll_back(),
-            Event::Aborted => context.if_strict(|evidence| self.transaction.abort(evidence, now)),
+            Event::RolledBack => {
+                self.follow_writes(context, Writes::roll_back);
+                self.transaction.roll_back();
+            }
+            Event::Aborted => {
+                self.follow_writes(context, Writes::abort);
+                context.if_strict(|evidence| self.transaction.abort(evidence, now));
+            }
             Event::Upgraded => self.is_opaque = true,
             Event::Plain { what, has_begun } => {
                 self.is_opaque = true;
@@ -79,16 +89,24 @@ impl Connection {
         None
     }
 
+    pub(super) fn note_part(&mut self, part: Part<'_>, context: &mut Context<'_>) {
+        if let Some(mut client) = context.client(&self.transaction) {
+            let newest = self.waiting.back().map(|sent| &sent.request);
+            self.writes.note_part(part, newest, &mut client);
+        }
+    }
+
+    /// Whether the oldest request is a write whose data has not all come. It is known only under `--strict`.
+    pub(in crate::hold) fn is_oldest_incomplete(&self) -> bool {
+        self.writes.is_oldest_incomplete()
+    }
+
     pub(in crate::hold) fn oldest(&self) -> Option<&Sent> {
         self.waiting.front()
     }
 
     pub(in crate::hold) fn is_opaque(&self) -> bool {
         self.is_opaque
-    }
-
-    pub(in crate::hold) fn has_command(&self) -> bool {
-        self.transaction.command.is_some()
     }
 
     pub(in crate::hold) fn has_client_ended(&self) -> bool {
@@ -116,14 +134,10 @@ impl Connection {
         self.is_closed && !self.needs_probe()
     }
 
-    /// Whether a prelude finds the store down with this outcome, and the client's command line is not known yet.
-    pub(super) fn lacks_command(&self, outcome: &Outcome) -> bool {
-        outcome.failure_kind() == Some(RefusalKind::Unreachable)
-            && !self.has_command()
-            && self
-                .waiting
-                .iter()
-                .any(|sent| sent.request.effect == Effect::Prelude)
+    fn follow_writes(&mut self, context: &mut Context<'_>, note: impl FnOnce(&mut Writes, &mut Client<'_>)) {
+        if let Some(mut client) = context.client(&self.transaction) {
+            note(&mut self.writes, &mut client);
+        }
     }
 
     fn log_in(&mut self, database: Target, effect: Effect) {
@@ -140,6 +154,7 @@ impl Connection {
             context.contact.note_answer(&sent);
         }
         self.waiting.push_back(sent);
+        self.follow_writes(context, Writes::note_request);
     }
 
     fn extend(&mut self, what: Option<String>, effect: Effect) {
@@ -178,6 +193,7 @@ impl Connection {
         let sent = self.waiting.pop_front();
         if let Some(sent) = &sent {
             context.if_strict(|evidence| self.transaction.finish(sent, outcome, evidence, now));
+            self.follow_writes(context, |writes, client| writes.finish(sent, outcome, client));
         }
         context.contact.note_outcome(sent.as_ref(), outcome, now)
     }
@@ -237,6 +253,7 @@ impl Connection {
     fn close(&mut self, end: Option<End>, context: &mut Context<'_>) {
         let now = context.now;
         self.lose_unanswered(context);
+        self.follow_writes(context, Writes::end_data);
         self.take_turn(context, |turns| turns.close(end, now));
         context.if_strict(|evidence| self.transaction.close(evidence));
         self.is_closed = true;
@@ -246,11 +263,24 @@ impl Connection {
         let now = context.now;
         let unanswered = Vec::from(std::mem::take(&mut self.waiting));
         context.if_strict(|evidence| self.transaction.lose(&unanswered, evidence, now));
+        self.follow_writes(context, |writes, client| writes.lose(&unanswered, client));
         unanswered
     }
 }
 
 impl Context<'_> {
+    /// `None` without `--strict`, and for plain TCP.
+    fn client<'c>(&'c mut self, transaction: &'c Transaction) -> Option<Client<'c>> {
+        Some(Client {
+            repetitions: self.evidence.as_mut()?.repetitions.as_mut()?,
+            command: transaction.command,
+            database: transaction.database.as_ref(),
+            has_left: transaction.has_left,
+            last_failure: transaction.last_failure.as_ref(),
+            now: self.now,
+        })
+    }
+
     fn if_strict(&mut self, note: impl FnOnce(&mut Evidence)) {
         if let Some(evidence) = &mut self.evidence {
             note(evidence);

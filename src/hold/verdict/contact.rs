@@ -5,8 +5,8 @@ use std::collections::HashMap;
 
 use super::cause::{Gap, Rejection, RejectionKind, Warning};
 use super::event::{NodeEvent, Outcome, Refused};
-use super::evidence::KEPT_MAX;
 use super::logins::Logins;
+use super::repetitions::KEPT_MAX;
 use super::request::{Request, Sent};
 use crate::base::{Moment, Reason};
 use crate::hold::printable::printable;

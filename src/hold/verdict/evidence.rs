@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use super::failure::Failure;
+use super::repetitions::{KEPT_MAX, RECENT_MAX, Repetitions};
 use super::request::{Fingerprint, Target};
 use crate::base::Moment;
 
@@ -24,6 +25,8 @@ pub(super) struct Evidence {
     alive: HashSet<u16>,
     /// The command lines that have found the store down, and have had no session since.
     pub(super) waiting_commands: HashSet<Fingerprint>,
+    /// For the rule of `--exact`. Plain TCP has none.
+    pub(super) repetitions: Option<Repetitions>,
 }
 
 pub(super) struct Write {
@@ -58,6 +61,18 @@ pub(super) enum Repetition {
 }
 
 impl Evidence {
+    pub(super) fn new(is_readable: bool) -> Evidence {
+        Evidence {
+            repetitions: is_readable.then(Repetitions::default),
+            ..Evidence::default()
+        }
+    }
+
+    pub(super) fn take_repetitions(&mut self) -> Option<Repetitions> {
+        self.drop_repeated();
+        self.repetitions.take()
+    }
+
     /// Forgets the missing writes that need no question to a gate. Returns the others.
     pub(super) fn take_missing(&mut self, has_led: bool) -> Vec<Missing> {
         self.drop_repeated();
@@ -87,14 +102,13 @@ impl Evidence {
         }
     }
 
+    /// Returns whether another node still answers. Clients also try nodes that are down.
+    pub(super) fn note_down(&mut self, node: u16) -> bool {
+        self.alive.remove(&node);
+        !self.alive.is_empty()
+    }
+
     pub(super) fn note_missing(&mut self, missing: Missing) {
-        if let Some(node) = missing.node {
-            self.alive.remove(&node);
-            // Clients also try nodes that are down.
-            if !self.alive.is_empty() {
-                return;
-            }
-        }
         let fingerprint = missing.write.fingerprint;
         if self.missing.len() < KEPT_MAX || self.missing.contains_key(&fingerprint) {
             self.missing.insert(fingerprint, missing);
@@ -134,6 +148,9 @@ impl Evidence {
         let mut all = std::mem::take(&mut self.missing);
         all.retain(|_, missing| !self.is_repeated(missing) && !self.is_probe(&missing.write));
         self.missing = all;
+        if let Some(repetitions) = &mut self.repetitions {
+            repetitions.drop_probes(|folder| self.folders.contains(folder.trim_end_matches('/')));
+        }
     }
 
     fn is_repeated(&self, missing: &Missing) -> bool {
@@ -156,7 +173,3 @@ impl Evidence {
         folder.is_some_and(|folder| self.folders.contains(folder.name.trim_end_matches('/')))
     }
 }
-
-pub(super) const KEPT_MAX: usize = 100_000;
-/// A write may fail only after its repetition has succeeded. So that many answered writes are remembered.
-const RECENT_MAX: usize = 10_000;

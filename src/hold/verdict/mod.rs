@@ -15,16 +15,23 @@
 //! | `turns.rs` | the same for plain TCP, whose bytes can't be read | yes |
 //! | `evidence.rs` | the failed writes of all connections, until the job repeats them | yes |
 //! | `search.rs` | whether a write to another path or key was such a repetition | yes |
+//! | `content.rs` | the data of a write, as a hash | yes |
+//! | `writes.rs` | each single write of one connection, with that hash | yes |
+//! | `repetitions.rs` | whether the job has sent the same write again | yes |
+//!
+//! The last three are the rule of `--exact`, which only adds reasons for 76. With `--strict` alone, they give a warning.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod cause;
 mod connection;
 mod contact;
+mod content;
 mod event;
 mod evidence;
 mod failure;
 mod logins;
+mod repetitions;
 mod request;
 mod search;
 #[cfg(test)]
@@ -32,11 +39,15 @@ mod tests;
 mod transaction;
 mod turns;
 mod way;
+mod writes;
 
+use self::cause::Unrepeated;
 pub(super) use self::cause::{Cause, Gap, NO_GATE, Warning};
 pub(super) use self::connection::Connection;
 pub(super) use self::contact::Contact;
+pub(super) use self::content::{Digest, Part};
 pub(super) use self::event::{ConnectionId, End, Event, NodeEvent, Outcome, PortEvent, PortId, Refused};
+use self::evidence::Evidence;
 pub(super) use self::failure::Failure;
 pub(super) use self::request::{Effect, Fingerprint, Request, Sent, Target};
 pub(super) use self::way::WayKind;
@@ -53,15 +64,23 @@ pub(super) enum Verdict {
     Unknown(Cause),
 }
 
+/// What exit code 0 needs. Each level includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Strictness {
+    Lenient,
+    Strict,
+    Exact,
+}
+
 /// Follows a job while it runs.
 pub(super) struct Judge {
-    is_strict: bool,
+    strictness: Strictness,
     ways: Vec<Way>,
 }
 
 /// What is known of a job that has ended.
 pub(super) struct Review {
-    is_strict: bool,
+    strictness: Strictness,
     /// False for a command of `--follow` that never led. It had no reason to write.
     has_led: bool,
     /// Why `--direct` has refused a connection.
@@ -89,7 +108,7 @@ impl Review {
         if let Some(why) = &self.refused_connection {
             return Verdict::Refuted(Cause::Direct(why.clone()));
         }
-        if !self.is_strict {
+        if self.strictness == Strictness::Lenient {
             return Verdict::Unknown(Cause::NotStrict);
         }
         if let Some(gap) = self.ways.iter().find_map(Findings::gap) {
@@ -99,7 +118,29 @@ impl Review {
             return Verdict::Unknown(Cause::Doubt(doubt));
         }
         let mut lacks = self.ways.iter().filter_map(|way| self.lack_of_evidence(way));
-        lacks.next().unwrap_or(Verdict::Shown)
+        lacks.next().unwrap_or_else(|| self.verdict_of_exact())
+    }
+
+    fn verdict_of_exact(&self) -> Verdict {
+        match self
+            .unrepeated()
+            .next()
+            .filter(|_| self.strictness == Strictness::Exact)
+            .cloned()
+        {
+            None => Verdict::Shown,
+            Some(
+                write @ Unrepeated::Write {
+                    is_in_doubt: false, ..
+                },
+            ) => Verdict::Refuted(Cause::Unrepeated(write)),
+            Some(other) => Verdict::Unknown(Cause::Unrepeated(other)),
+        }
+    }
+
+    /// What `--exact` objects to, or would object to: at most one for each way.
+    pub(super) fn unrepeated(&self) -> impl Iterator<Item = &Unrepeated> {
+        self.ways.iter().filter_map(|way| way.unrepeated.as_ref())
     }
 
     fn lack_of_evidence(&self, findings: &Findings) -> Option<Verdict> {
@@ -127,7 +168,8 @@ impl Review {
     /// What may have made a job fail, if `hold` has seen it.
     pub(super) fn cause_of_failure(&self) -> Option<Cause> {
         match self.verdict() {
-            Verdict::Refuted(cause) | Verdict::Unknown(cause @ Cause::Missing { .. }) => Some(cause),
+            Verdict::Refuted(cause)
+            | Verdict::Unknown(cause @ (Cause::Missing { .. } | Cause::Unrepeated(_))) => Some(cause),
             Verdict::Shown | Verdict::Unknown(_) => self.ways.iter().find_map(Findings::last_trouble),
         }
     }
@@ -171,16 +213,17 @@ impl Review {
 }
 
 impl Judge {
-    pub(super) fn new(is_strict: bool) -> Judge {
+    pub(super) fn new(strictness: Strictness) -> Judge {
         Judge {
-            is_strict,
+            strictness,
             ways: Vec::new(),
         }
     }
 
-    /// Returns the way's index, for [`PortId::way`]. `label` is its name in messages.
-    pub(super) fn add_way(&mut self, label: String, kind: WayKind, gates: usize) -> usize {
-        self.ways.push(Way::new(label, kind, gates, self.is_strict));
+    /// Returns the way's index, for [`PortId::way`]. `label` is its name in messages. Only plain TCP is not readable.
+    pub(super) fn add_way(&mut self, label: String, kind: WayKind, gates: usize, is_readable: bool) -> usize {
+        let evidence = (self.strictness >= Strictness::Strict).then(|| Evidence::new(is_readable));
+        self.ways.push(Way::new(label, kind, gates, evidence));
         self.ways.len() - 1
     }
 
@@ -194,9 +237,14 @@ impl Judge {
         self.ways[id.port.way].note(id, event, now)
     }
 
+    pub(super) fn note_part(&mut self, id: ConnectionId, part: Part<'_>, now: Moment) {
+        self.ways[id.port.way].note_part(id, part, now);
+    }
+
     /// Whether [`Event::Command`] should come before this event. It takes long to find a client's command line.
+    /// `--exact` needs it also of a client that leaves before its failure.
     pub(super) fn wants_command(&self, id: ConnectionId, next: &Event) -> bool {
-        self.ways[id.port.way].wants_command(id, next)
+        self.strictness == Strictness::Exact || self.ways[id.port.way].wants_command(id, next)
     }
 
     pub(super) fn contact(&self, port: PortId) -> &Contact {
@@ -210,7 +258,7 @@ impl Judge {
     /// The job has ended. A connection that has not reported its end counts as broken.
     pub(super) fn review(&mut self, has_led: bool, now: Moment) -> Review {
         Review {
-            is_strict: self.is_strict,
+            strictness: self.strictness,
             has_led,
             refused_connection: None,
             ways: self.ways.iter_mut().map(|way| way.end(has_led, now)).collect(),

@@ -40,7 +40,7 @@ pub(in crate::hold) enum Effect {
 
 /// Stays the same if a client sends a write again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub(in crate::hold) struct Fingerprint(u64);
+pub(in crate::hold) struct Fingerprint(pub(super) u64);
 
 /// A path, a key or a database. Only the gate knows its resource.
 #[derive(Clone, PartialEq, Eq, Hash, Default, Debug)]

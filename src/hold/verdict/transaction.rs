@@ -4,8 +4,9 @@
 use std::time::Duration;
 
 use super::event::Outcome;
-use super::evidence::{Evidence, KEPT_MAX, Missing, Repetition, Write};
+use super::evidence::{Evidence, Missing, Repetition, Write};
 use super::failure::Failure;
+use super::repetitions::{CommandLine, KEPT_MAX, Loss};
 use super::request::{Effect, Fingerprint, Sent, Target};
 use crate::base::Moment;
 use crate::report::RefusalKind;
@@ -19,15 +20,16 @@ pub(super) struct Transaction {
     pub(super) database: Option<Target>,
     /// The client has said goodbye, or has ended its side.
     pub(super) has_left: bool,
-    /// The client's command line, while it may be one that waits for the store.
-    pub(super) command: Option<Fingerprint>,
+    pub(super) command: CommandLine,
+    /// That command may be one that waits for the store.
+    pub(super) may_wait: bool,
     /// Until the first answer, the client may have waited this much longer than its requests show.
     pub(super) delay: Duration,
     /// In SQL the first write stands for all, because a second try may get other keys.
     uncommitted: Vec<Write>,
     /// It counts at the connection's end, unless the client goes on and shows what it wants.
     failed_prelude: Option<Missing>,
-    last_failure: Option<Failure>,
+    pub(super) last_failure: Option<Failure>,
 }
 
 impl Transaction {
@@ -73,7 +75,9 @@ impl Transaction {
     pub(super) fn commit(&mut self, sent: &Sent, evidence: &mut Evidence) {
         self.note_answer(sent, evidence);
         self.last_failure = None;
-        if let Some(command) = self.command.take() {
+        if std::mem::take(&mut self.may_wait)
+            && let Some(command) = self.command
+        {
             evidence.waiting_commands.remove(&command);
         }
         let own = self.write_of(sent);
@@ -110,7 +114,7 @@ impl Transaction {
     pub(super) fn give_up(&mut self, sent: &Sent, evidence: &mut Evidence, now: Moment) {
         if sent.request.effect == Effect::Prelude && now.since(sent.at) + self.delay >= TIMEOUT_MIN {
             let missing = self.missing_prelude(sent, &Failure::timed_out(), evidence);
-            evidence.note_missing(missing);
+            self.note_lost_prelude(missing, evidence);
         }
     }
 
@@ -140,8 +144,24 @@ impl Transaction {
 
     pub(super) fn close(&mut self, evidence: &mut Evidence) {
         if let Some(missing) = self.failed_prelude.take() {
-            evidence.note_missing(missing);
+            self.note_lost_prelude(missing, evidence);
         }
+    }
+
+    fn note_lost_prelude(&self, missing: Missing, evidence: &mut Evidence) {
+        if missing.node.is_some_and(|node| evidence.note_down(node)) {
+            return;
+        }
+        if let Some(repetitions) = &mut evidence.repetitions {
+            let loss = Loss {
+                what: missing.write.what.clone(),
+                failure: missing.failure.clone(),
+                since: missing.since,
+                new_folder: None,
+            };
+            repetitions.note_lost_prelude(self.command, self.database.as_ref(), loss);
+        }
+        evidence.note_missing(missing);
     }
 
     fn fail_uncommitted(&mut self, failure: &Failure, evidence: &mut Evidence, now: Moment) {
@@ -198,13 +218,14 @@ impl Transaction {
     }
 
     /// Stands for the write that may have followed. After a final refusal, nothing repeats it.
-    fn missing_prelude(&self, sent: &Sent, failure: &Failure, evidence: &mut Evidence) -> Missing {
+    fn missing_prelude(&mut self, sent: &Sent, failure: &Failure, evidence: &mut Evidence) -> Missing {
         let is_final = matches!(failure.kind, RefusalKind::Token | RefusalKind::Final);
         let node = (!is_final).then_some(self.node);
         let waiting = &mut evidence.waiting_commands;
         let waits = failure.kind == RefusalKind::Unreachable && waiting.len() < KEPT_MAX;
         let command = self.command.filter(|_| waits);
         waiting.extend(command);
+        self.may_wait |= waits;
         Missing {
             write: self.described(sent, Fingerprint::of((node, command))),
             failure: failure.clone(),

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::cause::{Cause, Doubt, Gap, Rejection, Warning};
+use super::cause::{Cause, Doubt, Gap, Rejection, Unrepeated, Warning};
 use super::connection::{Connection, Context};
 use super::contact::Contact;
+use super::content::Part;
 use super::event::{ConnectionId, Event, PortEvent, PortId};
 use super::evidence::Evidence;
+use super::repetitions::Repetitions;
 use super::search::Search;
 use crate::base::Moment;
+use crate::report::RefusalKind;
 
 pub(super) struct Way {
     label: String,
@@ -41,19 +44,20 @@ pub(super) struct Findings {
     /// More writes have failed than can be kept.
     pub(super) has_overflowed: bool,
     pub(super) search: Search,
+    pub(super) unrepeated: Option<Unrepeated>,
     pub(super) refused_login: Option<Warning>,
     last_trouble: Option<String>,
 }
 
 impl Way {
-    pub(super) fn new(label: String, kind: WayKind, gates: usize, is_strict: bool) -> Way {
+    pub(super) fn new(label: String, kind: WayKind, gates: usize, evidence: Option<Evidence>) -> Way {
         Way {
             label,
             kind,
             is_used: false,
             contacts: (0..gates).map(|_| Contact::default()).collect(),
             connections: BTreeMap::new(),
-            evidence: is_strict.then(Evidence::default),
+            evidence,
         }
     }
 
@@ -91,13 +95,31 @@ impl Way {
         warning
     }
 
-    /// A command that has found the store down may only wait for it. A later session of the same command shows that.
+    pub(super) fn note_part(&mut self, id: ConnectionId, part: Part<'_>, now: Moment) {
+        let mut context = Context {
+            contact: &mut self.contacts[id.port.gate],
+            evidence: self.evidence.as_mut(),
+            now,
+        };
+        if let Some(connection) = self.connections.get_mut(&id) {
+            connection.note_part(part, &mut context);
+        }
+    }
+
+    /// Whether this event is a failure, or may belong to the repetition of one.
     pub(super) fn wants_command(&self, id: ConnectionId, next: &Event) -> bool {
-        match (&self.evidence, next) {
-            (Some(evidence), Event::Opened) => !evidence.waiting_commands.is_empty(),
-            (Some(_), Event::Finished(outcome)) => {
-                self.connection(id).is_some_and(|own| own.lacks_command(outcome))
+        let Some(evidence) = &self.evidence else {
+            return false;
+        };
+        match next {
+            Event::Finished(outcome) if outcome.failure_kind().is_some() => true,
+            Event::Opened | Event::Finished(_) => {
+                !evidence.waiting_commands.is_empty()
+                    || evidence.repetitions.as_ref().is_some_and(Repetitions::has_losses)
             }
+            Event::GateEnded { .. } => self
+                .connection(id)
+                .is_some_and(|own| !own.has_client_ended() && own.oldest().is_some()),
             _ => false,
         }
     }
@@ -115,8 +137,11 @@ impl Way {
         for id in open {
             self.note(id, Event::Closed(None), now);
         }
-        let evidence = self.evidence.take().unwrap_or_default();
+        let mut evidence = self.evidence.take().unwrap_or_default();
         Findings {
+            unrepeated: evidence
+                .take_repetitions()
+                .and_then(|all| self.unrepeated(all, has_led)),
             label: self.label.clone(),
             kind: self.kind,
             is_used: self.is_used,
@@ -134,6 +159,19 @@ impl Way {
                 .contacts
                 .iter_mut()
                 .find_map(|contact| contact.logins.take_warning()),
+        }
+    }
+
+    fn unrepeated(&self, mut repetitions: Repetitions, has_led: bool) -> Option<Unrepeated> {
+        let way = self.label.clone();
+        match repetitions.first_missing(has_led) {
+            Some(loss) => Some(Unrepeated::Write {
+                way,
+                what: loss.what,
+                is_in_doubt: loss.failure.kind == RefusalKind::InDoubt,
+                why: loss.failure.why,
+            }),
+            None => repetitions.has_overflowed.then_some(Unrepeated::TooMany { way }),
         }
     }
 }

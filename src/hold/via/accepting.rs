@@ -79,7 +79,14 @@ mod tests {
     fn with_two_queued_writes() -> Ports {
         let via = Via::read("V=http://127.0.0.1:1").unwrap();
         let term = Arc::new(Term::awaited("job".as_ref()));
-        let ports = Ports::open(&[via], Vec::new(), &term, "Fencing-Token", false).unwrap();
+        let ports = Ports::open(
+            &[via],
+            Vec::new(),
+            &term,
+            "Fencing-Token",
+            crate::hold::verdict::Strictness::Lenient,
+        )
+        .unwrap();
         for _ in 0..2 {
             let mut client = TcpStream::connect(("127.0.0.1", ports.ports[0].id.number)).unwrap();
             client.write_all(b"PUT /a HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();

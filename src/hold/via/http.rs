@@ -12,12 +12,14 @@ mod h2;
 mod head;
 mod names;
 mod signed;
+mod upload;
 
 use tokio::sync::oneshot;
 
 use self::head::Head;
 use self::names::Names;
 pub(super) use self::signed::Signed;
+use self::upload::Upload;
 use super::Port;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::{Link, connect};
@@ -55,16 +57,20 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
         Ok(_) => {}
         Err(_has_left) => return,
     }
+    let session = Session::open(port, client.stream.peer_address());
     match connect(port, &client).await {
         Ok(gate) => {
             let names = Names::new(port, gate.stream.peer_address());
-            relay(&Http { names }, &Session::open(port, None), client, gate).await;
+            relay(&Http { names }, &session, client, gate).await;
         }
         Err(why) => {
             if port.is_strict
                 && let Some(failure) = why.failure(port)
             {
-                report_unsent(&mut client, port, failure).await;
+                expect_unsent(&mut client, &session).await;
+                session.fail_all(&failure);
+            } else {
+                session.close(None);
             }
             let answer = |_, text: &str| own_answer("502 Bad Gateway", "text/plain; charset=utf-8", text);
             client.refuse(why, port, answer).await;
@@ -72,10 +78,20 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
     }
 }
 
-async fn report_unsent(client: &mut Link, port: &Port, failure: Failure) {
+async fn expect_unsent(client: &mut Link, session: &Session<'_, Note>) {
     let bytes = client.first_bytes().await.unwrap_or_default();
-    let head = Head::read(&bytes[..find_head_end(bytes, 0).unwrap_or(bytes.len())]);
-    port.report_ended([request(&head)], &Outcome::Failed(failure));
+    let (bytes, body) = bytes.split_at(find_head_end(bytes, 0).unwrap_or(bytes.len()));
+    session.expect(request(&Head::read(bytes)), Note::default());
+    report_unsent(bytes, body, session);
+}
+
+/// Reports as much of a write as has come.
+fn report_unsent(bytes: &[u8], body: &[u8], session: &Session<'_, Note>) {
+    let head = Head::read(bytes);
+    let framing = parse_request(bytes, &mut HeaderStorage::new()).map_or(Framing::None, |head| head.framing);
+    if let Some(write) = effect::head_of_write(&head) {
+        Upload::begin((&head, framing), write, session).read(body);
+    }
 }
 
 fn request(head: &Head) -> Request {
@@ -98,11 +114,16 @@ impl Dialect for Http {
     async fn requests(&self, requests: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
         let term = &session.port.term;
         let mut has_token = true;
-        while let Some(len) = receive_head(requests).await? {
+        while let Some(len) = receive_request(requests, session).await? {
             let bytes: Vec<u8> = requests.received.drain(..len).collect();
             let parsed = parse_request(&bytes, &mut HeaderStorage::new())
                 .map(|head| (head.framing, head.wants_upgrade));
             let mut head = Head::read(&bytes);
+            let write = session
+                .port
+                .is_strict
+                .then(|| effect::head_of_write(&head))
+                .flatten();
             let (request, mut note) = match term.settle().await {
                 Ok(presented) => {
                     has_token = presented.is_some();
@@ -112,15 +133,16 @@ impl Dialect for Http {
             };
             if note.own_answer.is_some() {
                 session.expect(request, note);
+                report_unsent(&bytes, &requests.received, session);
                 return Ok(());
             }
             let (tell, upgraded) = oneshot::channel();
             note.upgrade = matches!(parsed, Ok((_, true))).then_some(tell);
             session.expect(request, note);
-            requests.send(&head.written()).await?;
-            match parsed {
-                Ok((framing, _)) if pass_body(requests, framing).await? && upgraded.await != Ok(true) => {}
-                _ => break,
+            let framing = parsed.as_ref().map_or(Framing::None, |(framing, _)| *framing);
+            let is_whole = upload::send((&head, framing), write, requests, session).await?;
+            if parsed.is_err() || !is_whole || upgraded.await == Ok(true) {
+                break;
             }
         }
         // The client has ended its side, the gate will refuse the request, or the protocol has changed. No other
@@ -179,6 +201,21 @@ fn unsettled(silence: &Silence) -> Note {
         )),
         ..Note::default()
     }
+}
+
+/// As [`receive_head`]. The gate refuses a head that is too long, so that request counts too.
+async fn receive_request(
+    requests: &mut OneWay,
+    session: &Session<'_, Note>,
+) -> Result<Option<usize>, Broken> {
+    let len = receive_head(requests).await?;
+    if len.is_none()
+        && requests.received.len() > HEAD_BYTES_MAX
+        && Head::read(&requests.received).describe().1
+    {
+        session.expect_unreadable("a request whose head is too long", Note::default());
+    }
+    Ok(len)
 }
 
 /// Receives a whole head, and returns its length. `None` if the sender has ended its side, or if the head is

@@ -213,7 +213,7 @@ impl Handshake {
     }
 
     async fn pass_commands(&self, commands: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
-        let reader = self.login.as_ref().map(Commands::new).unwrap_or_default();
+        let mut reader = self.login.as_ref().map(Commands::new).unwrap_or_default();
         let whole_max = sql::start_max(session.port.is_strict).max(LOGIN_MAX);
         let mut wraps = false;
         if self.has_open_check && ends_without_command(commands).await? {
@@ -226,6 +226,7 @@ impl Handshake {
             let is_command = sequence == 0 && !wraps;
             wraps = sequence == u8::MAX && len > 0;
             let start = HEADER + len.min(whole_max);
+            let mut seen = HEADER;
             if is_command && commands.fill(start).await? {
                 let command = &commands.received[HEADER..start];
                 reader.report(command, len <= whole_max, &mut self.prepared.lock(), session);
@@ -236,8 +237,15 @@ impl Handshake {
                     commands.received.splice(..start, packet(0, &payload));
                     len = payload.len();
                 }
+                seen += len.min(whole_max);
             }
-            commands.pass_next(HEADER + len).await?;
+            let watch = |piece: &[u8], is_last| {
+                reader.report_rest(piece, &mut self.prepared.lock(), session);
+                if is_last {
+                    reader.end_packet(len, session);
+                }
+            };
+            commands.pass_watched(HEADER + len, seen, watch).await?;
         }
         Ok(())
     }

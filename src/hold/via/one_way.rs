@@ -113,9 +113,21 @@ impl OneWay {
     }
 
     /// Passes on the next `left` bytes as they come, or fewer if the sender ends its side.
-    pub(super) async fn pass_next(&mut self, mut left: usize) -> Result<(), Broken> {
+    pub(super) async fn pass_next(&mut self, left: usize) -> Result<(), Broken> {
+        self.pass_watched(left, 0, |_, _| {}).await
+    }
+
+    /// As [`OneWay::pass_next`]. `watch` sees each piece before it is sent, and whether it is the last one.
+    /// It doesn't get the first `seen` bytes, which must have come.
+    pub(super) async fn pass_watched(
+        &mut self,
+        mut left: usize,
+        mut seen: usize,
+        mut watch: impl FnMut(&[u8], bool),
+    ) -> Result<(), Broken> {
         while left > 0 && self.fill(1).await? {
             let len = left.min(self.received.len());
+            watch(&self.received[std::mem::take(&mut seen)..len], len == left);
             self.pass(len).await?;
             left -= len;
         }

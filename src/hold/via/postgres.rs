@@ -61,26 +61,20 @@ impl Dialect for Postgres {
     type Note = Own;
 
     async fn requests(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
-        let start_max = sql::start_max(session.port.is_strict);
         let mut batches = Batches::default();
-        let mut note = |start: &[u8]| {
-            batches.report(start, session);
-            false
-        };
         if !self.has_token {
             let term = &session.port.term;
             messages.settle(term);
-            let needs_token =
-                |start: &[u8]| term.presented().is_some() && b"QPBEF".contains(&start[0]) || note(start);
-            let (Some(_), Some(presented)) = (
-                messages.pass_until(len_of, start_max, needs_token).await?,
-                term.presented(),
-            ) else {
+            let needs_token = |kind| term.presented().is_some() && b"QPBEF".contains(&kind);
+            let has_more = pass_requests(messages, &mut batches, session, needs_token).await?;
+            let Some(presented) = term.presented().filter(|_| has_more) else {
                 return Ok(());
             };
             self.set_token(presented, messages, session).await?;
         }
-        messages.pass_until(len_of, start_max, note).await.map(drop)
+        pass_requests(messages, &mut batches, session, |_| false)
+            .await
+            .map(drop)
     }
 
     async fn answers(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
@@ -164,6 +158,34 @@ impl Postgres {
             // The gate ends the session, and the client gets its error.
             Err(_) => Err(Broken::Receiver),
         }
+    }
+}
+
+/// Reports and forwards messages up to one at whose kind it `stops`. False if the client ends its side before.
+async fn pass_requests(
+    messages: &mut OneWay,
+    batches: &mut Batches,
+    session: &Session<'_, Own>,
+    stops: impl Fn(u8) -> bool,
+) -> Result<bool, Broken> {
+    let start_max = sql::start_max(session.port.is_strict);
+    loop {
+        let mut is_long = false;
+        let report = |start: &[u8]| {
+            if stops(start[0]) {
+                return true;
+            }
+            is_long = len_of(start) != Some(start.len());
+            batches.report(start, session);
+            batches.report_rest(b"", !is_long, session);
+            is_long
+        };
+        let found = messages.pass_until(len_of, start_max, report).await?;
+        let Some(len) = found.filter(|_| is_long) else {
+            return Ok(found.is_some());
+        };
+        let watch = |piece: &[u8], is_last| batches.report_rest(piece, is_last, session);
+        messages.pass_watched(len, start_max, watch).await?;
     }
 }
 

@@ -12,7 +12,7 @@ use crate::endpoint::{Endpoint, Protocol};
 use crate::hold::DEFAULT_HEADER;
 use crate::hold::presented::Presented;
 use crate::hold::term::Term;
-use crate::hold::verdict::{NO_GATE, Target};
+use crate::hold::verdict::{NO_GATE, Strictness, Target};
 use crate::net::{Stream, dial};
 use crate::report::{LoginKind, Refusal, Report};
 use crate::wire::report::{
@@ -69,7 +69,7 @@ impl OwnPort {
             variable: String::new(),
             gate: gate.clone(),
         };
-        let ports = Ports::open(&[via], Vec::new(), term, header, false)?;
+        let ports = Ports::open(&[via], Vec::new(), term, header, Strictness::Lenient)?;
         ports.ports[0].warnings.silence();
         Ok(OwnPort {
             number: ports.ports[0].id.number,

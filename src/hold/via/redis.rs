@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use self::commands::{ASK_FOR_OUTAGES, Commands, Note, describe, presentation};
+use self::commands::{ASK_FOR_OUTAGES, Commands, Kind, Note, describe, presentation};
 use self::replies::Reader;
 use self::words::Command;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
@@ -24,7 +24,7 @@ use super::relay::{Dialect, relay};
 use super::session::Session;
 use super::{Port, Purpose, TLS_HANDSHAKE};
 use crate::hold::presented::Presented;
-use crate::hold::verdict::{Event, Failure, Outcome, Request};
+use crate::hold::verdict::{Event, Part, Request};
 use crate::wire::resp::{Read, Requests};
 use crate::wire::steps::WHOLE_MAX;
 
@@ -34,12 +34,12 @@ struct Redis<'p> {
 }
 
 pub(super) async fn serve(mut client: Link, port: &Port) {
+    let session = Session::open(port, client.stream.peer_address());
     let began = port.reporter.now();
     let presented = port.term.presented();
     let reached = port.reach(|| client.has_left(), || open(port, presented)).await;
     match reached.map_err(NotOpened::from) {
         Ok(gate) => {
-            let session = Session::open(port, client.stream.peer_address());
             session.report(Event::Delayed(port.reporter.now().since(began)));
             relay(&Redis { presented }, &session, client, gate).await;
         }
@@ -48,7 +48,10 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
                 && let Some(failure) = why.failure(port)
                 && let Some(bytes) = client.first_bytes().await
             {
-                report_unsent(bytes, port, failure);
+                expect_unsent(bytes, &session);
+                session.fail_all(&failure);
+            } else {
+                session.close(None);
             }
             client
                 .refuse(why, port, |_, text| format!("-ERR {text}\r\n").into())
@@ -77,16 +80,24 @@ async fn open(port: &Port, presented: Option<&Presented>) -> io::Result<Link> {
 }
 
 /// Reports the first commands of a connection that has not reached the gate.
-fn report_unsent(mut bytes: &[u8], port: &Port, failure: Failure) {
+fn expect_unsent(mut bytes: &[u8], session: &Session<'_, Note>) {
     let mut requests = Requests::default();
     let mut commands = Commands::default();
-    let mut unsent = vec![Request::prelude("a connection")];
+    session.expect(Request::prelude("a connection"), Note::default());
     while let Ok(Read::Command(len)) = requests.read(bytes) {
-        let forwarded = commands.forward(&Command::found(&requests, bytes, len), &mut Vec::new());
-        unsent.extend(forwarded.map(|(request, _)| request));
+        commands.forward(&Command::found(&requests, bytes, len), &mut Vec::new(), session);
         bytes = &bytes[len..];
     }
-    port.report_ended(unsent, &Outcome::Failed(failure));
+    // The start of a large command.
+    if requests.known().is_some()
+        && let Ok(passed) = requests.pass(bytes)
+    {
+        commands.forward(
+            &Command::found(&requests, bytes, passed.len),
+            &mut Vec::new(),
+            session,
+        );
+    }
 }
 
 /// The first write among the commands of a client that has left.
@@ -133,6 +144,13 @@ impl Dialect for Redis<'_> {
                 }
             };
             client.received.drain(..at);
+            if !is_readable {
+                let note = Note {
+                    kind: Kind::Unreadable,
+                    ..Note::default()
+                };
+                session.expect_unreadable("a command that is malformed or too large", note);
+            }
             client.send(&std::mem::take(&mut out)).await?;
             if !is_readable {
                 // The gate tells the client the error.
@@ -174,9 +192,15 @@ fn take(
         Ok(Read::Nothing(len)) => return Ok(Some(len)),
         Ok(Read::Command(len)) => Some(len),
         Ok(Read::More) if requests.is_passing() => {
-            let len = requests.pass(received).ok().map(|passed| passed.len);
-            out.extend_from_slice(&received[..len.unwrap_or(0)]);
-            return Ok(len);
+            let Ok(passed) = requests.pass(received) else {
+                return Ok(None);
+            };
+            session.report_part(Part::Data(&received[..passed.len]));
+            if passed.ends {
+                session.report_part(Part::End);
+            }
+            out.extend_from_slice(&received[..passed.len]);
+            return Ok(Some(passed.len));
         }
         // A large command is forwarded in parts, so that it needs no large buffer.
         Ok(Read::More) if received.len() > kept_max(requests, received) && requests.known().is_some() => {
@@ -200,9 +224,7 @@ fn take(
         }
         commands.present(presented, out);
     }
-    if let Some((request, note)) = commands.forward(&command, out) {
-        session.expect(request, note);
-    }
+    commands.forward(&command, out, session);
     Ok(Some(len))
 }
 

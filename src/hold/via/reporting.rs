@@ -56,13 +56,11 @@ impl Port {
         self.show(warning);
     }
 
-    /// Reports a connection that has no session, and whose requests have all ended in the same way.
-    pub(super) fn report_ended(&self, requests: impl IntoIterator<Item = Request>, outcome: &Outcome) {
+    /// Reports a connection that has no session, and its only request.
+    pub(super) fn report_ended(&self, request: Request, outcome: Outcome) {
         let connection = self.new_connection();
-        for request in requests {
-            self.report_on(connection, Event::Sent(request));
-            self.report_on(connection, Event::Finished(outcome.clone()));
-        }
+        self.report_on(connection, Event::Sent(request));
+        self.report_on(connection, Event::Finished(outcome));
         self.report_on(connection, Event::Closed(None));
     }
 

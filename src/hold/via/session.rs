@@ -8,15 +8,15 @@ use parking_lot::Mutex;
 use super::one_way::Broken;
 use super::{Port, peer};
 use crate::hold::verdict::{
-    Connection, ConnectionId, Effect, End, Event, Fingerprint, Outcome, PortEvent, Request,
+    Connection, ConnectionId, Effect, End, Event, Failure, Fingerprint, Outcome, Part, PortEvent, Request,
 };
 
 /// `N` is what the reader of an answer has to know about its request.
 pub(super) struct Session<'p, N> {
     pub(super) port: &'p Port,
     id: ConnectionId,
-    /// Its address, in the protocols in which a command may wait for the store.
-    client: Option<SocketAddr>,
+    /// Its address, until `hold` has looked for its command line. Plain TCP needs none.
+    client: Mutex<Option<SocketAddr>>,
     /// The oldest first. The judge has the requests themselves.
     notes: Mutex<VecDeque<N>>,
 }
@@ -27,7 +27,7 @@ impl<'p, N> Session<'p, N> {
         let session = Session {
             port,
             id: port.new_connection(),
-            client,
+            client: Mutex::new(client),
             notes: Mutex::default(),
         };
         session.report(Event::Opened);
@@ -45,12 +45,39 @@ impl<'p, N> Session<'p, N> {
 
     /// Tells the judge the client's command line, which only `--strict` needs.
     pub(super) fn note_command(&self) {
-        if self.port.is_strict
-            && self.judged(Connection::has_command) != Some(true)
-            && let Some(command) = self.find_command()
-        {
-            self.port.report_on(self.id, Event::Command(command));
+        let client = self.client.lock().take().filter(|_| self.port.is_strict);
+        // This may search the open files of all the job's processes.
+        if let Some(line) = client.and_then(|client| peer::command_line(client, self.port.id.number)) {
+            self.port
+                .report_on(self.id, Event::Command(Fingerprint::of(line)));
         }
+    }
+
+    /// Reports a part of a write, before it is sent.
+    pub(super) fn report_part(&self, part: Part<'_>) {
+        if self.port.is_strict {
+            let reporter = &self.port.reporter;
+            reporter.judge().note_part(self.id, part, reporter.now());
+        }
+    }
+
+    /// Reports bytes that `hold` can't read as a request. They may be a write, and no other one repeats it.
+    pub(super) fn expect_unreadable(&self, what: &str, note: N) {
+        let effect = Effect::Unknown(self.fingerprint());
+        self.expect(Request::new(what.into(), false).with(effect, None), note);
+    }
+
+    /// No other connection has the same.
+    pub(super) fn fingerprint(&self) -> Fingerprint {
+        Fingerprint::of(self.id.serial)
+    }
+
+    /// Ends a session that has not reached the gate.
+    pub(super) fn fail_all(&self, failure: &Failure) {
+        while !self.is_idle() {
+            self.finish(Outcome::Failed(failure.clone()));
+        }
+        self.close(None);
     }
 
     /// The gate has ended its side. In Redis and MySQL, that may be its only sign of an outage.
@@ -96,6 +123,10 @@ impl<'p, N> Session<'p, N> {
         self.notes.lock().front_mut().map(read)
     }
 
+    pub(super) fn last_note<T>(&self, read: impl FnOnce(&mut N) -> T) -> Option<T> {
+        self.notes.lock().back_mut().map(read)
+    }
+
     /// The name of the oldest request.
     pub(super) fn first_name(&self) -> Option<String> {
         self.judged(|connection| Some(connection.oldest()?.request.what.clone()))?
@@ -126,10 +157,5 @@ impl<'p, N> Session<'p, N> {
             &format!(", because {why}. A new one has the number"),
         );
         Broken::ByHold
-    }
-
-    /// This may search the open files of all the job's processes.
-    fn find_command(&self) -> Option<Fingerprint> {
-        peer::command_line(self.client?, self.port.id.number).map(Fingerprint::of)
     }
 }

@@ -37,7 +37,7 @@ pub(super) async fn serve(client: Link, port: &Port) {
         Err(why) => {
             session.close(None);
             if let Some(failure) = why.failure(port) {
-                port.report_ended([Request::prelude(&session_name(port))], &Outcome::Failed(failure));
+                port.report_ended(Request::prelude(&session_name(port)), Outcome::Failed(failure));
             }
             client.refuse(why, port, |_, _| Vec::new()).await;
         }
@@ -50,7 +50,7 @@ async fn ask(port: &Port) {
     {
         if let Some(refusal) = refusal_of_host(&answer) {
             let refused = Outcome::Refused(port.refused(refusal, false));
-            return port.report_ended([Request::new(session_name(port), true)], &refused);
+            return port.report_ended(Request::new(session_name(port), true), refused);
         }
         port.report_fencing(
             session_name(port),

@@ -75,7 +75,7 @@ async fn begin(port: &Port, caught: Caught, gives_up: impl Fn() -> bool) -> Opti
     let opening = port.reach(gives_up, || open(port, presented, caught));
     let opened = waits::during(port, &what, Target::default(), opening).await;
     let start = Request::prelude(&what).with(Effect::Prelude, Some(Target::default()));
-    port.report_ended([start], &outcome_of_start(&opened, port));
+    port.report_ended(start, outcome_of_start(&opened, port));
     let event = match opened {
         Ok((_, Answer::Refused(why))) => NodeEvent::Refused(port.refused(refusal(&why, presented), true)),
         Err(error) => NodeEvent::Failed(port.gate.unreachable(error)),

@@ -198,7 +198,7 @@ impl Draft {
         };
         format!(
             "\n2. {preparation}{elsewhere}\n\
-             \n3. Run the job{advice}:\n    {variables}fencegate hold --strict {common}{for_hold} -- ./job\n\
+             \n3. Run the job{advice}:\n    {variables}fencegate hold --strict --exact {common}{for_hold} -- ./job\n\
              \n4. {}\n\
              \n5. Verify, on a host of the job and with its passwords:\n    fencegate verify --strict {common}{for_verify}{}{}",
             self.lock_down_step(),

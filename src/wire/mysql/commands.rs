@@ -342,7 +342,7 @@ fn as_text(kind: u8, is_unsigned: bool, value: &[u8]) -> Option<Vec<u8>> {
 
 const EXACT_MAX: f64 = (1_u64 << 53) as f64;
 
-const COM_STMT_RESET: u8 = 0x1A;
+pub(crate) const COM_STMT_RESET: u8 = 0x1A;
 pub(crate) const COM_STMT_BULK_EXECUTE: u8 = 0xFA;
 /// The others are `COM_FIELD_LIST`, `COM_STATISTICS`, `COM_PING` and `COM_SET_OPTION`.
 const RUN_NOTHING: [u8; 7] = [

@@ -8,9 +8,11 @@ mod scanner;
 mod statements;
 mod steps;
 
-pub(crate) use self::commands::{COM_STMT_BULK_EXECUTE, MysqlCommands};
+pub(crate) use self::commands::{COM_STMT_BULK_EXECUTE, COM_STMT_RESET, MysqlCommands};
 pub use self::conversation::MysqlConversation;
-pub(crate) use self::conversation::{Awaited, COM_QUIT, COM_STMT_EXECUTE, COM_STMT_PREPARE};
+pub(crate) use self::conversation::{
+    Awaited, COM_QUIT, COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_SEND_LONG_DATA,
+};
 pub(crate) use self::handshake::{
     ASKS_FOR_KEY, ASKS_FOR_PASSWORD, LoginTerms, MORE_DATA, SWITCH, switched_nonce,
 };

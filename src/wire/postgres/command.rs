@@ -15,11 +15,60 @@ pub(crate) enum Command<'m> {
     Bind {
         name: &'m [u8],
         values: Vec<Option<&'m [u8]>>,
+        /// All that follows the name, for [`BoundValues::begin`].
+        body: &'m [u8],
     },
     FunctionCall,
+    CopyData(&'m [u8]),
+    CopyDone,
     Sync,
     Terminate,
     Other,
+}
+
+/// Finds where the values of a Bind end, in a message that comes in pieces.
+#[derive(Default)]
+pub(crate) struct BoundValues {
+    /// How many values have not begun.
+    count: u16,
+    /// What has come of the next value's length.
+    length: Vec<u8>,
+    /// What is left of the present value.
+    left: usize,
+}
+
+impl BoundValues {
+    /// Takes all that precedes the first value from `body`.
+    pub(crate) fn begin(body: &mut &[u8]) -> Option<BoundValues> {
+        let take_count = |body: &mut &[u8]| Some(u16::from_be_bytes(*body.split_off(..2)?.first_chunk()?));
+        let formats = take_count(body)?;
+        body.split_off(..2 * usize::from(formats))?;
+        Some(BoundValues {
+            count: take_count(body)?,
+            ..BoundValues::default()
+        })
+    }
+
+    /// The start of the next piece, as far as it has values and their lengths.
+    pub(crate) fn within<'p>(&mut self, piece: &'p [u8]) -> &'p [u8] {
+        let mut at = 0;
+        loop {
+            let len = self.left.min(piece.len() - at);
+            self.left -= len;
+            at += len;
+            if at == piece.len() || self.count == 0 {
+                return &piece[..at];
+            }
+            self.length.push(piece[at]);
+            at += 1;
+            if let Ok(length) = self.length[..].try_into() {
+                // A null has the length -1.
+                self.left = usize::try_from(i32::from_be_bytes(length)).unwrap_or(0);
+                self.count -= 1;
+                self.length.clear();
+            }
+        }
+    }
 }
 
 impl Command<'_> {
@@ -35,11 +84,13 @@ impl Command<'_> {
             b'B' => match take_name(&mut body).and_then(|_portal| take_name(&mut body)) {
                 Some(name) => {
                     let values = parameters(body).into_iter().map(|(_, value)| value).collect();
-                    Command::Bind { name, values }
+                    Command::Bind { name, values, body }
                 }
                 None => Command::Other,
             },
             b'F' => Command::FunctionCall,
+            b'd' => Command::CopyData(body),
+            b'c' => Command::CopyDone,
             b'S' => Command::Sync,
             b'X' => Command::Terminate,
             _ => Command::Other,

@@ -10,7 +10,7 @@ mod startup;
 mod statements;
 mod steps;
 
-pub(crate) use self::command::Command;
+pub(crate) use self::command::{BoundValues, Command};
 pub use self::conversation::{PostgresConversation, token_in_query};
 pub(crate) use self::messages::PostgresMessages;
 pub use self::scanner::{Assignment, Value, Way};

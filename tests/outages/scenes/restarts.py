@@ -1,4 +1,4 @@
-"""Gates restart under a job of PostgreSQL. Behind a gate, a job with a token runs under `hold --strict`."""
+"""Gates restart under a job of PostgreSQL. Behind a gate, a job with a token runs under `hold --strict --exact`."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor

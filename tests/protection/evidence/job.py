@@ -6,11 +6,13 @@ Arguments: the protocol, and the store's port, which it uses unless `STORE` has 
 import base64
 import hashlib
 import importlib
+import io
 import os
 import socket
 import subprocess
 import sys
 from contextlib import suppress
+from pathlib import Path
 
 
 class Http:
@@ -26,6 +28,22 @@ class Http:
 
     def write(self, name):
         self.send("PUT", f"/{name}", b"1")
+
+    def long(self, name):
+        self.send("PUT", "/a/long", name.rjust(500_000).encode())
+
+    def signed(self, signature, data):
+        """As S3's clients send an upload with signed chunks."""
+        self.fields |= {"X-Amz-Content-Sha256": "STREAMING-AWS4-HMAC-SHA256-PAYLOAD", "X-Amz-Date": signature}
+        self.send("PUT", "/a/signed", "".join(f"{len(chunk):x};chunk-signature={signature}\r\n{chunk}\r\n" for chunk in (data, "")))
+
+    def field(self, name, size):
+        self.fields[name] = "x" * int(size)
+
+    def half(self, name):
+        """Waits for the answer in the middle of an upload."""
+        self.connection.request("PUT", f"/{name}", b"1" * 100_000, {"Content-Length": "200000"})
+        self.connection.getresponse().read()
 
     def read(self, name):
         return self.send("GET", f"/{name}") == 200
@@ -56,6 +74,13 @@ class Redis:
 
     def read(self, name):
         return {b":0\r\n": False, b":1\r\n": True}[self.send("EXISTS", name.replace("/", ":"))]
+
+    def long(self, name):
+        self.send("*3\r\n$3\r\nSET\r\n$6\r\na:long\r\n$500000\r\n" + name.rjust(500_000))
+
+    def oversized(self, name):
+        """The start of a command with more words than the gate takes."""
+        self.send(f"*1048577\r\n$5\r\nRPUSH\r\n${len(name)}\r\n{name}")
 
     def greet(self):
         """As ioredis does, without a wait between the commands."""
@@ -90,6 +115,9 @@ class Sql:
     def write(self, name):
         self.send(f"INSERT INTO t VALUES ('{name}')")
 
+    def long(self, name):
+        self.send(f"INSERT INTO t /* HUGE */ VALUES ('{name}')")
+
     def read(self, name):
         return self.send(f"SELECT count(*) FROM t WHERE name = '{name}'").fetchone()[0] > 0
 
@@ -118,15 +146,31 @@ class Postgres(Sql):
         self.second = self.second or importlib.import_module("psycopg").connect(self.connection.dsn, autocommit=True)
         self.second.execute("INSERT INTO t VALUES (%s)", [name], prepare=True, binary=is_known)
 
+    def load(self, name):
+        self.connection.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(f"first\n{name}\n"))
+
+    def bind_long(self, name):
+        """It begins a transaction of its own, which `commit_bound` ends."""
+        self.second = importlib.import_module("psycopg").connect(self.connection.dsn)
+        self.second.execute("INSERT INTO t VALUES (trim(%s))", [name.rjust(1_200_000)])
+
+    def commit_bound(self):
+        self.second.commit()
+
 
 class Mysql(Sql):
     def __init__(self, port, user="job"):
         pymysql = importlib.import_module("pymysql")
         flags = pymysql.constants.CLIENT.MULTI_STATEMENTS
-        self.connection = pymysql.connect(host="127.0.0.1", port=port, user=user, db="app", autocommit=True, client_flag=flags)
+        self.connection = pymysql.connect(host="127.0.0.1", port=port, user=user, db="app", autocommit=True, client_flag=flags, local_infile=True)
         self.statement = None
 
-    def bind(self, name):
+    def load(self, name):
+        file = Path(f"rows{os.getpid()}")
+        file.write_text(f"first\n{name}\n")
+        self.send(f"LOAD DATA LOCAL INFILE '{file}' INTO TABLE t")
+
+    def bind(self, name, is_ahead=False):
         """Only the first execution on a connection has the parameter's type. PyMySQL itself prepares nothing."""
         types = b"\0"
         if not self.statement:
@@ -134,8 +178,17 @@ class Mysql(Sql):
             success, _parameter, _end = (self.connection._read_packet() for _ in range(3))
             self.statement = success.get_bytes(1, 4)
             types = b"\1\xfd\0"
-        self.connection._execute_command(0x17, self.statement + b"\0\1\0\0\0\0" + types + bytes([len(name)]) + name.encode())
+        if is_ahead:
+            self.connection._execute_command(0x18, self.statement + b"\0\0" + name.encode())
+        value = b"" if is_ahead else bytes([len(name)]) + name.encode()
+        self.connection._execute_command(0x17, self.statement + b"\0\1\0\0\0\0" + types + value)
         self.connection._read_packet()
+
+    def bind_long(self, name):
+        self.begin()
+        self.bind(name, is_ahead=True)
+
+    commit_bound = Sql.commit
 
 
 CLIENTS = {"http": Http, "redis": Redis, "tcp": Redis, "postgres": Postgres, "mysql": Mysql}

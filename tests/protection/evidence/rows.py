@@ -4,16 +4,20 @@ A step in capitals is a method of `Scene`, and any other one is the job's. `&` d
 `a/` and `b/` are two resources, and no rule has `z/`. `#` becomes a text that only this job has.
 """
 
+# In place of an exit code: 76 under `--exact`, and otherwise 0 with a warning.
+ONLY_EXACT = -1
 ALL = "http redis postgres mysql tcp"
 READABLE = "http redis postgres mysql"
 KEYED = "http redis"
 TRANSACTIONS = "redis postgres mysql"
+SQL = "postgres mysql"
 FIRST = "connect; write a/#1"
 SECOND = "connect; write a/#2"
 READ = "connect; read a/0"
 IS_READY = "sh pg_isready -h 127.0.0.1 -p $PORT -U job -d postgres"
 PSQL = "sh psql -h 127.0.0.1 -p $PORT -U job postgres -c"
 MARIADB = "-h 127.0.0.1 -P $PORT -u job"
+CURL = "sh curl -sf --retry 99 --retry-all-errors --retry-delay 1 -H Expect:100-continue -T /etc/passwd 127.0.0.1:$PORT/a/#1"
 REDIS_PY = """sh python3 -c "__import__('redis').Redis('127.0.0.1', $PORT, client_name='job')"""
 # A health check and a write. Both give up if their login fails.
 COMMANDS = {
@@ -47,7 +51,7 @@ COMPARED = [
     ("a read fails", READABLE, 0, f"{FIRST}; KILL_GATE; read a/0"),
     ("a read finds no gate", "http", 0, f"{FIRST}; KILL_GATE; {READ}"),
     ("a read finds no gate", "redis", 0, f"{FIRST}; KILL_GATE; sh redis-cli -p $PORT GET a:0"),
-    ("the gate comes back", KEYED, 0, f"KILL_GATE; connect; write a/try; START_GATE; {FIRST}"),
+    ("the gate comes back", KEYED, ONLY_EXACT, f"KILL_GATE; connect; write a/#0; START_GATE; {FIRST}"),
     ("the gate is down", ALL, 76, f"{FIRST}; KILL_GATE; {SECOND}"),
     ("a read repeats no write", READABLE, 76, f"KILL_GATE; {FIRST}; START_GATE; {READ}"),
     ("the gate dies in a write", ALL, 76, f"{FIRST}; FREEZE_GATE; &write a/#2; KILL_GATE"),
@@ -60,7 +64,8 @@ COMPARED = [
     ("another write repeats no lost one", READABLE, 76, f"{READ}; FREEZE_GATE; &write a/#1; START_GATE; {SECOND}"),
     ("draining", ALL, 76, f"{FIRST}; CRASH 50ms; {SECOND}"),
     ("draining, and repeated", ALL, 0, f"CRASH 50ms; {FIRST}; START_GATE; {FIRST}"),
-    ("draining, and another name", READABLE, 0, f"CRASH 50ms; connect; write a/try; START_GATE; {SECOND}"),
+    ("draining, and another name", KEYED, ONLY_EXACT, f"CRASH 50ms; {FIRST}; START_GATE; {SECOND}"),
+    ("draining at the login, and another name", SQL, 0, f"CRASH 50ms; connect; write a/try; START_GATE; {SECOND}"),
     ("draining, and another resource", KEYED, 76, f"CRASH 50ms; {FIRST}; START_GATE; connect; write b/#2"),
     ("draining, and an error", READABLE, 76, f"CRASH 50ms; {FIRST}; START_GATE; connect; err"),
     ("a wait is explained", ALL, 76, "CRASH 99s; &connect; &write a/#1; SAYS after the gate's crash; KILL_GATE"),
@@ -85,7 +90,7 @@ COMPARED = [
     ("a transaction is repeated", TRANSACTIONS, 0, "connect; begin; write a/#1; START_GATE; commit; connect; begin; write a/#1; commit"),
     ("a rollback repeats nothing", TRANSACTIONS, 76, f"KILL_GATE; {FIRST}; START_GATE; connect; begin; write a/#1; rollback"),
     ("the job gives a transaction up", TRANSACTIONS, 0, f"{FIRST}; begin; write a/try; connect"),
-    ("a prepared write repeats", "postgres", 0, f"KILL_GATE; {SECOND}; START_GATE; {BOUND_WRITE}"),
+    ("a prepared write repeats", "postgres", 0, f"KILL_GATE; {BOUND_WRITE}; START_GATE; {BOUND_WRITE}"),
     ("a prepared read doesn't", "postgres", 76, f"KILL_GATE; {SECOND}; START_GATE; {BOUND_READ}"),
     ("the job waits for the gate", "postgres", 0, f"KILL_GATE; {IS_READY}; START_GATE; {READ}"),
     ("a reader waits for the store", READABLE, 0, f"KILL_STORE; connect; START_STORE; {READ}"),
@@ -99,7 +104,7 @@ for protocol, (check, write) in COMMANDS.items():
     impatient = write.replace(*WITH_TIMEOUT[protocol])
     COMPARED += [
         ("a client gives up its login", protocol, 76, f"{READ}; FREEZE_GATE; {impatient}; RESUME_GATE; {READ}"),
-        ("a client gives up its login once", protocol, 0, f"FREEZE_GATE; {impatient}; RESUME_GATE; {write}"),
+        ("a client gives up its login once", protocol, 0, f"FREEZE_GATE; {impatient}; RESUME_GATE; {impatient}"),
         ("a health check waits for the store", protocol, 0, f"KILL_STORE; {check}; START_STORE; {check}; {READ}"),
         ("only the check waits for the store", protocol, 76, f"KILL_STORE; {write}; {check}; START_STORE; {check}"),
     ]
@@ -149,7 +154,8 @@ CLOSING = "redis mysql"
 COMPARED += [
     ("outage: a write is lost", CLOSING, 76, f"VERSION_2; {FIRST}; KILL_STORE; {SECOND}; SAYS the gate"),
     ("outage: an answer is lost", CLOSING, 76, f"VERSION_2; {FIRST}; FREEZE_STORE; &write a/#2; KILL_STORE; SAYS the gate"),
-    ("outage: another name", CLOSING, 0, f"VERSION_2; KILL_STORE; connect; write a/try; START_STORE; {SECOND}"),
+    ("outage: another name", "redis", ONLY_EXACT, f"VERSION_2; KILL_STORE; {FIRST}; START_STORE; {SECOND}"),
+    ("outage: another name", "mysql", 0, f"VERSION_2; KILL_STORE; connect; write a/try; START_STORE; {SECOND}"),
     ("outage: a pipelined login waits", "redis", 0, f"VERSION_2; KILL_STORE; connect; greet; START_STORE; {READ}"),
 ]
 for protocol in CLOSING.split():
@@ -166,6 +172,26 @@ for protocol, (_, write) in COMMANDS.items():
     impatient = write.replace(*WITH_TIMEOUT[protocol]).replace("=4", "=2")
     COMPARED += [("outage: a client gives up that wait", protocol, 76, f"{READ}; KILL_GATE; {impatient}; START_GATE; {READ}")]
 
+LOAD = "connect; begin; write a/#1; write a/#2"
+COMPARED += [
+    ("exact: a stop rolls a load back", "postgres", ONLY_EXACT, f"{LOAD}; RESTART_GATE; connect; write a/#3"),
+    ("exact: a part of a transaction is repeated", SQL, ONLY_EXACT, f"{LOAD}; START_GATE; commit; {FIRST}"),
+    ("exact: all of it is repeated", TRANSACTIONS, 0, f"{LOAD}; RESTART_GATE; commit; {LOAD}; commit"),
+    ("exact: two refusals, and one repetition", KEYED, 0, f"CRASH 50ms; {FIRST}; {FIRST}; START_GATE; {FIRST}"),
+    ("exact: another command logs in", "postgres", ONLY_EXACT, f"CRASH 50ms; {COMMANDS['postgres'][1]}; START_GATE; {SECOND}"),
+    ("limit: too many words", "redis", 76, f"{FIRST}; oversized a:#2; LOGS 1048576 words; SAYS bad request"),
+    ("limit: a command that no transaction may have", "redis", 76, f"{LOAD}; send CLIENT SETNAME job; commit; LOGS before MULTI"),
+    ("limit: a head that is too long", "http", 76, f"{FIRST}; field X-Long 2000000; write a/#2; LOGS max_header_bytes"),
+]
+# The steps of a write, and of its commit.
+WITH_DATA = {"a file": ("begin; load", "commit"), "a long text": ("begin; long", "commit"), "a long value": ("bind_long", "commit_bound")}
+for name, (write, commit) in WITH_DATA.items():
+    lost = f"connect; {write} a/#1; START_GATE; {commit}; connect"
+    COMPARED += [
+        (f"exact: {name} is repeated", SQL, 0, f"{lost}; {write} a/#1; {commit}"),
+        (f"exact: {name} has another end", SQL, ONLY_EXACT, f"{lost}; {write} a/#2; {commit}"),
+    ]
+
 # The store's contents don't decide here.
 OTHERS = [
     ("a bare connection", ALL, 76, "connect"),
@@ -175,5 +201,12 @@ OTHERS = [
     ("only a wrong login", KEYED, 76, "LOGINS; connect other; read a/0"),
     ("a function behind a backslash is lost", "mysql", 76, rf"{FIRST}; FREEZE_STORE; &send SELECT 'it\'s', archive(1); KILL_STORE"),
     ("another script repeats nothing", "redis", 76, f"{LOST_SCRIPT}; script EVAL 80 a/#2"),
+    ("exact: a long write is repeated", KEYED, 0, "CRASH 50ms; connect; long 1; START_GATE; connect; long 1"),
+    ("exact: a long write has another end", KEYED, ONLY_EXACT, "CRASH 50ms; connect; long 1; START_GATE; connect; long 2"),
+    ("exact: chunks with new signatures", "http", 0, "CRASH 50ms; connect; signed 1a one; START_GATE; connect; signed 2b one"),
+    ("exact: chunks with other data", "http", ONLY_EXACT, "CRASH 50ms; connect; signed 1a one; START_GATE; connect; signed 1a two"),
+    ("exact: curl tries again by itself", "http", 0, f"CRASH 50ms; &{CURL}; SAYS draining; START_GATE"),
+    ("exact: another database", "redis", ONLY_EXACT, f"CRASH 50ms; {FIRST}; START_GATE; connect; send SELECT 1; write a/#1"),
+    ("a success before the upload's end", "http", 76, f"{FIRST}; half a/early"),
     ("without --strict", READABLE, 0, f"LENIENT; CRASH 50ms; {FIRST}"),
 ]

@@ -1,4 +1,5 @@
 """Plays `rows.py` for one protocol, with a job under `--via` and one under `--catch` side by side.
+They take turns in having `--exact`.
 
 Arguments: the protocol, a folder that isn't used, and fencegate. `SCENARIO=TEXT` chooses rows by name.
 Without that, or `FENCEGATE_LONG=1`, a row for several protocols is played with only one of them.
@@ -35,6 +36,7 @@ class Job:
     def __init__(self, name, options):
         self.name = name
         self.log = Path(f"{name}.log")
+        self.is_exact = "--exact" in options
         self.unanswered = 1
         command = [FENCEGATE, "hold", *options, "--", sys.executable, "-B", JOB, PROTOCOL, str(STORE_PORT)]
         with self.log.open("w") as log:
@@ -83,9 +85,10 @@ class Scene:
         if "FOLLOW" in steps:
             self.etcd = self.etcd or Server("etcd", lambda: socket.create_connection(("127.0.0.1", 2379)))
             options = [f"--follow=etcd://127.0.0.1:2379/row{number}", "--identity=me"]
-        if "LENIENT" not in steps:
-            options.append("--strict")
-        self.jobs = [Job(f"{name}{number}-", [*options, f"{way}={url}"]) for name, way in WAYS.items()]
+        levels = [[], []] if "LENIENT" in steps else [["--strict"], ["--strict", "--exact"]]
+        self.jobs = [
+            Job(f"{name}{number}-", [*options, *levels[turn % 2], f"{way}={url}"]) for turn, (name, way) in enumerate(WAYS.items(), number)
+        ]
         for job in self.jobs:
             job.wait()
         if "FOLLOW" in steps:
@@ -127,6 +130,12 @@ class Scene:
     def kill_gate(self):
         if self.gate:
             self.gate.kill()
+
+    def restart_gate(self):
+        """A clean stop, in which the gate itself ends the sessions."""
+        self.gate.process.terminate()
+        self.gate.process.wait(PATIENCE)
+        self.start_gate()
 
     def freeze_gate(self):
         self.gate.signal(signal.SIGSTOP)
@@ -171,6 +180,9 @@ class Scene:
     def says(self, words):
         until(lambda: all(words in job.log.read_text() for job in self.jobs), words)
 
+    def logs(self, words):
+        until(lambda: words in Path("log").read_text(), words)
+
     def stays_silent(self):
         time.sleep(4)
         self.store.signal(signal.SIGCONT)
@@ -190,7 +202,9 @@ def faults(scene, number, row):
     for job in scene.play(number, steps.split("; ")):
         store = CLIENTS[PROTOCOL](STORE_PORT)
         lacks = [key for key in re.findall(r"\w[/:]#\d", steps) if not store.read(key.replace("#", job.name))]
-        if job.process.returncode != code or (row in rows.COMPARED and bool(lacks) != bool(code)):
+        wanted = (76 if job.is_exact else 0) if code == rows.ONLY_EXACT else code
+        lacks_advice = code == rows.ONLY_EXACT and "--exact" not in job.log.read_text()
+        if job.process.returncode != wanted or lacks_advice or (row in rows.COMPARED and bool(lacks) != bool(code)):
             yield f"{PROTOCOL}, {job.name} {name}: exit code {job.process.returncode}, the store lacks {lacks}\n{job.log.read_text()}"
 
 

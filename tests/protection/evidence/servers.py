@@ -19,7 +19,8 @@ GATE_PORT = 7001
 HIDDEN_PORT = 7002
 NGINX = f"""daemon off; master_process off; pid pid; events {{}}
 http {{ access_log off; {" ".join(f"{kind}_temp_path temp;" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))}
-    server {{ listen {STORE_PORT}; root .; dav_methods PUT DELETE MKCOL; create_full_put_path on; }} }}"""
+    server {{ listen {STORE_PORT}; root .; dav_methods PUT DELETE MKCOL; create_full_put_path on;
+        location = /a/early {{ return 200; }} }} }}"""
 MARIADB = "--no-defaults --datadir=$PWD/db --tmpdir=$PWD --innodb-log-file-size=4M --innodb-buffer-pool-size=8M"
 USERS = "--user job on '>secret' '~*' +@all --user reader on '>secret' '~*' +@all"
 REDIS = f"redis-server --port {STORE_PORT} --appendonly yes --appendfsync always {USERS}"

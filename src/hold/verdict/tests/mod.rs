@@ -1,4 +1,4 @@
-//! Plays jobs without sockets: tables of cases, and random jobs against a store that is only a set.
+//! Plays jobs without sockets: tables of cases, and random jobs against a model of the store.
 
 mod random;
 mod tables;
@@ -16,12 +16,21 @@ struct Job {
     connection: ConnectionId,
     has_led: bool,
     warnings: Vec<String>,
+    events: Vec<Event>,
 }
 
 impl Job {
     fn new(is_strict: bool) -> Job {
-        let mut judge = Judge::new(is_strict);
-        let way = judge.add_way("$STORE".into(), WayKind::Via, 1);
+        Job::with(if is_strict {
+            Strictness::Strict
+        } else {
+            Strictness::Lenient
+        })
+    }
+
+    fn with(strictness: Strictness) -> Job {
+        let mut judge = Judge::new(strictness);
+        let way = judge.add_way("$STORE".into(), WayKind::Via, 1, true);
         let port = PortId {
             way,
             gate: 0,
@@ -33,6 +42,7 @@ impl Job {
             connection: ConnectionId { port, serial: 0 },
             has_led: true,
             warnings: Vec::new(),
+            events: Vec::new(),
         }
     }
 
@@ -43,8 +53,14 @@ impl Job {
 
     fn note(&mut self, event: Event) {
         let now = self.wait(1);
+        self.events.push(event.clone());
         let warning = self.judge.note(self.connection, event, now);
         self.warnings.extend(warning.map(|warning| warning.to_string()));
+    }
+
+    fn note_part(&mut self, part: Part<'_>) {
+        let now = self.wait(1);
+        self.judge.note_part(self.connection, part, now);
     }
 
     fn note_at_port(&mut self, event: PortEvent) {

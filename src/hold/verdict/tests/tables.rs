@@ -103,7 +103,7 @@ fn a_way_without_a_connection_is_a_doubt() {
         (WayKind::Catch, "B has caught no connection"),
     ] {
         let mut job = Job::new(true);
-        job.judge.add_way("B".into(), kind, 1);
+        job.judge.add_way("B".into(), kind, 1, true);
         job.connect(1);
         job.note(Event::Sent(write("a1")));
         job.answer(Outcome::Done);
@@ -417,13 +417,85 @@ fn a_failed_job_learns_of_a_lost_write_or_of_its_last_trouble() {
 fn more_failed_writes_than_can_be_kept_are_no_success() {
     let mut job = Job::new(true);
     job.connect(1);
-    for number in 0..=evidence::KEPT_MAX {
+    for number in 0..=repetitions::KEPT_MAX {
         job.note(Event::Sent(write(&format!("a{number}"))));
         job.note(Event::Finished(Outcome::Failed(Failure::timed_out())));
     }
     job.note(Event::Sent(write("a")));
     job.answer(Outcome::Done);
     assert_is(&job.end(true).verdict(), "unknown: more than 100000 writes", "");
+}
+
+#[test]
+fn under_exact_only_the_same_write_repeats_a_failed_one() {
+    const MISSING: &str = "refuted: --exact needs each write: SET a at $STORE has failed";
+    let rows = [
+        ("put x; draining; put x; done", "shown"),
+        ("put x; draining; put y; done", MISSING),
+        ("put x; done; put x; draining; put y; done", MISSING),
+        ("put x; draining; put x; draining; put x; done", "shown"),
+        ("put x; put x; draining; draining; put x; done", MISSING),
+        (
+            "put x; put x; draining; draining; put x; done; put x; done",
+            "shown",
+        ),
+        ("put x; put x; break; connect; put x; done", "unknown: --exact"),
+        ("put x; connect; put x; connect; put x; done", "shown"),
+        (
+            "put x; queued; put y; queued; commit; draining; put x; done",
+            MISSING,
+        ),
+        ("start x; draining; put xy; done", "shown"),
+        ("start x; draining; put yy; done", MISSING),
+        ("start x; draining; rest y; put xz; done", MISSING),
+        ("start x; draining; rest y; connect; run b; put xy; done", "shown"),
+        (
+            "run a; start x; draining; break; connect; run b; put xy; done",
+            MISSING,
+        ),
+        ("start x; connect; put xy; done", "shown"),
+        ("put xy; draining; start x; draining; put xy; done", "shown"),
+        (
+            "run a; login a; draining; break; connect; run a; login a; done; put x; done",
+            "shown",
+        ),
+        (
+            "run a; login a; draining; break; connect; run b; login a; done; put x; done",
+            "refuted: the login",
+        ),
+    ];
+    for (steps, wanted) in rows {
+        let mut job = Job::with(Strictness::Exact);
+        job.connect(1);
+        steps.split("; ").for_each(|words| step(&mut job, words));
+        assert_is(&job.end(true).verdict(), wanted, steps);
+        let review = run(true, steps).end(true);
+        assert_eq!(review.verdict(), Verdict::Shown, "{steps}");
+        assert_eq!(
+            review.unrepeated().count(),
+            usize::from(wanted != "shown"),
+            "{steps}"
+        );
+    }
+}
+
+#[test]
+fn under_exact_a_failed_transaction_with_more_writes_than_can_be_kept_is_no_success() {
+    let mut job = Job::with(Strictness::Exact);
+    job.connect(1);
+    job.note(Event::Sent(write("a")));
+    // The later write repeats all of these that are kept.
+    for _ in 0..repetitions::KEPT_MAX {
+        job.note_part(Part::Head(Fingerprint::of("a")));
+    }
+    for words in ["put x", "queued", "draining", "put y", "done"] {
+        step(&mut job, words);
+    }
+    assert_is(
+        &job.end(true).verdict(),
+        "unknown: more than hold can compare",
+        "",
+    );
 }
 
 #[test]
@@ -505,6 +577,17 @@ fn step(job: &mut Job, words: &str) {
     }
     match verb {
         "" | "mute" | "direct" | "reloaded" => {}
+        // A whole write with this data, or its first or last part.
+        "put" | "start" | "rest" => {
+            if verb != "rest" {
+                job.note(Event::Sent(write("a")));
+                job.note_part(Part::Head(Fingerprint::of("a")));
+            }
+            job.note_part(Part::Data(name.as_bytes()));
+            if verb != "start" {
+                job.note_part(Part::End);
+            }
+        }
         "follow" => job.has_led = false,
         "wait" => _ = job.wait(name.parse().unwrap()),
         "connect" => _ = job.connect(1),

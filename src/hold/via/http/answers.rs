@@ -6,7 +6,7 @@ use super::names::Names;
 use super::{HEAD_BYTES_MAX, Note, pass_body, receive_head};
 use crate::base::Reason;
 use crate::hold::presented::Presented;
-use crate::hold::verdict::{Event, Failure, Outcome};
+use crate::hold::verdict::{Connection, Event, Failure, Outcome};
 use crate::hold::via::Port;
 use crate::hold::via::one_way::{BUF_BYTES, Broken, OneWay};
 use crate::hold::via::session::Session;
@@ -58,7 +58,15 @@ pub(super) async fn forward(
 fn take_request(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Note> {
     let port = session.port;
     report_fencing(head, status, session);
-    let outcome = outcome(head, status, port);
+    let outcome = match outcome(head, status, port) {
+        Outcome::Done if session.judged(Connection::is_oldest_incomplete) == Some(true) => {
+            Outcome::Failed(Failure::new(
+                RefusalKind::InDoubt,
+                "the store has reported success before the upload's end; let it read the whole body first",
+            ))
+        }
+        outcome => outcome,
+    };
     if matches!(outcome, Outcome::Done)
         && status < 300
         && session.first_note(|note| note.needs_path) == Some(true)

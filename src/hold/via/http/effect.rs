@@ -44,6 +44,26 @@ pub(super) fn effect(head: &Head, target: &Target, is_write: bool) -> Effect {
     }
 }
 
+/// What the same write has in its head too, for `--exact`. `None` if the request is no write.
+pub(super) fn head_of_write(head: &Head) -> Option<Fingerprint> {
+    let target = target(head);
+    effect(head, &target, head.describe().1).fingerprint()?;
+    let fields = head
+        .fields()
+        .map(|(name, value)| (name.to_ascii_lowercase(), value));
+    let mut fields: Vec<_> = fields.filter(|(name, _)| !may_differ(name)).collect();
+    fields.sort();
+    // A client may begin its upload again, with another id. But the end of an upload doesn't delete its object.
+    let is_of_upload = head.target().contains("uploadId=");
+    Some(Fingerprint::of((head.method(), target, is_of_upload, fields)))
+}
+
+/// Whether a field says how, when or by whom a request is sent. Any other field may be data, and so is all metadata.
+fn may_differ(name: &str) -> bool {
+    let is_of_try = |word| WORDS_OF_A_TRY.split(' ').any(|known| known == word);
+    !name.contains("-meta-") && name.split('-').any(is_of_try)
+}
+
 /// Whether a PUT creates a bucket of S3, or the marker of a folder.
 fn is_folder(head: &Head, target: &Target) -> bool {
     let path = &target.name;
@@ -71,4 +91,7 @@ const CHANGING: [&str; 6] = [
     "expires=",
     "uploadid=",
 ];
+const WORDS_OF_A_TRY: &str = "authorization auth signature token cookie nonce dpop date time timestamp timeout deadline \
+    request requestid correlation invocation idempotency attempt retry client agent referer \
+    trace traceparent tracestate baggage b3 datadog newrelic accept connection keep te expect upgrade http2 if";
 const DIGESTS: [&str; 3] = ["content-md5", "x-amz-content-sha256", "x-amz-checksum-crc32"];

@@ -17,7 +17,9 @@ use crate::hold::via::opening::Link;
 pub(super) async fn serve(client: Link, port: u16) {
     client.stream.forgive();
     let service = service_fn(move |request| forward(request, port));
-    let builder = Builder::new(TokioExecutor::new());
+    let mut builder = Builder::new(TokioExecutor::new());
+    // The library would refuse a larger head by itself, and the judge would not learn of it.
+    builder.max_header_list_size(HEAD_BYTES_MAX);
     let _client_has_left = builder
         .serve_connection(TokioIo::new(client.into_duplex()), service)
         .await;
@@ -50,3 +52,6 @@ async fn forward(
     tokio::spawn(connection);
     Ok(sender.send_request(Request::from_parts(head, body)).await?)
 }
+
+/// Far more than a gate takes.
+const HEAD_BYTES_MAX: u32 = 64 << 20;

@@ -29,9 +29,15 @@ impl Head {
 
     /// The value of the first field with this name, if it is text.
     pub(super) fn field(&self, name: &str) -> Option<&str> {
-        let mut fields = self.lines.iter().filter_map(|line| split(line));
-        let (_, value) = fields.find(|(other, _)| other.eq_ignore_ascii_case(name))?;
+        let (_, value) = self
+            .fields()
+            .find(|(other, _)| other.eq_ignore_ascii_case(name))?;
         str::from_utf8(value).ok()
+    }
+
+    /// The name and the value of each field.
+    pub(super) fn fields(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.lines.iter().filter_map(|line| split(line))
     }
 
     /// Gives a new value to each field for which `change` has one. It gets the name in small letters.

@@ -3,9 +3,9 @@
 use super::Own;
 use crate::hold::verdict::{Effect, Event, Fingerprint, Request};
 use crate::hold::via::session::Session;
-use crate::hold::via::sql::{Prepared, Statement, VALUES_BYTES_MAX};
+use crate::hold::via::sql::{Prepared, SqlWrite, Statement, VALUES_BYTES_MAX, WriteParts};
 use crate::wire::intent::Sql;
-use crate::wire::postgres::Command;
+use crate::wire::postgres::{BoundValues, Command};
 
 #[derive(Default)]
 pub(super) struct Batches {
@@ -14,41 +14,98 @@ pub(super) struct Batches {
     /// So far, that request only begins a transaction.
     is_begin: bool,
     prepared: Prepared,
+    parts: WriteParts,
+    rest: Rest,
+}
+
+/// What the bytes behind the start of the present message are.
+#[derive(Default)]
+enum Rest {
+    #[default]
+    Ignored,
+    Statement,
+    /// The text of the prepared statement with this name.
+    Text(Vec<u8>),
+    Values(BoundValues),
+    File,
 }
 
 impl Batches {
-    /// Takes the start of a message.
+    /// Takes the start of a message. [`Batches::report_rest`] must follow, also if that start is all.
     pub(super) fn report(&mut self, start: &[u8], session: &Session<'_, Own>) {
-        let read = |text| Statement::read(Sql::of_postgres(text), session.port.is_strict);
-        let (part, needs_sync) = match Command::read(start) {
-            Command::Query(text) => (read(text).run(), false),
-            Command::Parse { name, text } => {
-                let statement = read(text);
-                let request = statement.prepare();
-                self.prepared.keep(name, statement);
-                (request, true)
+        let is_strict = session.port.is_strict;
+        match Command::read(start) {
+            Command::Query(text) => {
+                let statement = Statement::read(Sql::of_postgres(text), is_strict);
+                self.run(statement.run(), statement.write(), session);
             }
-            Command::Bind { name, values } => (self.prepared.run(name, &start_of(&values)), true),
+            Command::Parse { name, text } => self.parse(name, Sql::of_postgres(text), session),
+            Command::Bind {
+                name,
+                values,
+                mut body,
+            } => {
+                self.add(self.prepared.run(name, &start_of(&values)), session);
+                self.parts.begin(self.prepared.write(name, session), session);
+                self.rest = BoundValues::begin(&mut body).map_or(Rest::Statement, Rest::Values);
+                self.report_rest(body, false, session);
+            }
             Command::FunctionCall => {
                 let effect = Effect::Write(Fingerprint::of_start(start));
-                (
-                    Request::new("a function call".into(), true).with(effect, None),
-                    false,
-                )
+                let call = Request::new("a function call".into(), true).with(effect, None);
+                self.run(call, Some(SqlWrite::of_call(Fingerprint::of(start))), session);
             }
-            Command::Sync => return self.is_open = false,
-            Command::Terminate => return session.report(Event::Goodbye),
-            Command::Other => return,
-        };
-        self.add(part, session);
-        self.is_open = needs_sync;
+            Command::CopyData(data) => {
+                self.rest = Rest::File;
+                self.parts.add(data, session);
+            }
+            Command::CopyDone => self.parts.end_file(session),
+            Command::Sync => self.is_open = false,
+            Command::Terminate => session.report(Event::Goodbye),
+            Command::Other => {}
+        }
+    }
+
+    /// Takes a further piece of the message.
+    pub(super) fn report_rest(&mut self, piece: &[u8], is_last: bool, session: &Session<'_, Own>) {
+        match &mut self.rest {
+            _ if piece.is_empty() || !session.port.is_strict => {}
+            Rest::Ignored => {}
+            Rest::Statement | Rest::File => self.parts.add(piece, session),
+            Rest::Values(values) => self.parts.add(values.within(piece), session),
+            Rest::Text(name) => {
+                if let Some(statement) = self.prepared.get_mut(name) {
+                    statement.text.add(piece);
+                }
+            }
+        }
+        if is_last && matches!(std::mem::take(&mut self.rest), Rest::Statement | Rest::Values(_)) {
+            self.parts.end_statement(session);
+        }
+    }
+
+    /// For a message that needs no Sync.
+    fn run(&mut self, request: Request, write: Option<SqlWrite>, session: &Session<'_, Own>) {
+        self.add(request, session);
+        self.is_open = false;
+        self.parts.begin(write, session);
+        self.rest = Rest::Statement;
+    }
+
+    fn parse(&mut self, name: &[u8], sql: Sql<'_>, session: &Session<'_, Own>) {
+        let statement = Statement::read(sql, session.port.is_strict);
+        self.add(statement.prepare(), session);
+        self.prepared.keep(name, statement);
+        if !sql.is_whole {
+            self.rest = Rest::Text(name.to_vec());
+        }
     }
 
     /// Drivers send the start of a transaction together with its first statement, which is the better name.
     fn add(&mut self, part: Request, session: &Session<'_, Own>) {
         let names_it = !self.is_open || self.is_begin;
         self.is_begin = names_it && part.what == "BEGIN";
-        if self.is_open {
+        if std::mem::replace(&mut self.is_open, true) {
             let what = names_it.then_some(part.what);
             session.report(Event::Extended {
                 what,

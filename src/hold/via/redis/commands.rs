@@ -3,10 +3,11 @@
 use std::collections::HashSet;
 use std::sync::LazyLock;
 
-use super::effect::effect;
+use super::effect::{effect, parts};
 use super::words::{Command, key_of, upper};
 use crate::hold::presented::Presented;
 use crate::hold::verdict::{Request, Target};
+use crate::hold::via::session::Session;
 use crate::wire::resp::addresses::Listing;
 
 /// The state of a connection, as its commands show it.
@@ -23,6 +24,8 @@ pub(super) struct Commands {
     queued_write: Option<String>,
     /// Its key. The `EXEC` waits for that resource.
     queued_target: Option<Target>,
+    /// The number in the last `SELECT`.
+    database: u64,
 }
 
 /// What is known of a command's reply.
@@ -39,6 +42,8 @@ pub(super) struct Note {
 pub(super) enum Kind {
     #[default]
     Plain,
+    /// It is malformed, or passes a limit that the gate has too. No store gets it.
+    Unreadable,
     /// Its code can return any error.
     Script,
     /// Its reply lists servers.
@@ -82,9 +87,20 @@ impl Commands {
         self.is_in_transaction
     }
 
-    /// Appends what the gate gets for a command, or for the start of one. Returns the request if a reply will
-    /// come.
-    pub(super) fn forward(&mut self, command: &Command<'_>, out: &mut Vec<u8>) -> Option<(Request, Note)> {
+    /// Reports a command, or the start of one, and appends what the gate gets for it.
+    pub(super) fn forward(&mut self, command: &Command<'_>, out: &mut Vec<u8>, session: &Session<'_, Note>) {
+        let Some((request, note)) = self.translate(command, out) else {
+            return;
+        };
+        let is_write = request.effect.fingerprint().is_some();
+        session.expect(request, note);
+        if is_write && session.port.is_strict {
+            parts(command, self.database, |part| session.report_part(part));
+        }
+    }
+
+    /// Returns the request if a reply will come.
+    fn translate(&mut self, command: &Command<'_>, out: &mut Vec<u8>) -> Option<(Request, Note)> {
         let Command { words, is_whole, .. } = command;
         let mut bytes = command.bytes;
         let name = upper(words, 0);
@@ -128,6 +144,9 @@ impl Commands {
         let is_skipped = std::mem::take(&mut self.skips_next);
         if kind == Kind::Reset {
             self.replies_off = false;
+            self.database = 0;
+        } else if name == "SELECT" {
+            self.database = upper(words, 1).parse().unwrap_or(self.database);
         }
         if matches!(name, "EXEC" | "DISCARD" | "RESET") {
             self.is_in_transaction = false;

@@ -3,7 +3,7 @@
 use sha1::{Digest, Sha1};
 
 use super::words::{Command, key_of, upper};
-use crate::hold::verdict::{Effect, Fingerprint, Target};
+use crate::hold::verdict::{Effect, Fingerprint, Part, Target};
 
 /// The effect of a command and its first key. `may_write` is false for the commands that are known to change no key.
 pub(super) fn effect(name: &str, command: &Command<'_>, may_write: bool) -> (Effect, Option<Target>) {
@@ -46,15 +46,38 @@ pub(super) fn effect(name: &str, command: &Command<'_>, may_write: bool) -> (Eff
     }
 }
 
-/// A client repeats an `EVALSHA` as `EVAL` if the server may have lost the script, and the other way round.
+/// Tells the parts of a write, as far as it has come. `database` is the number that the connection has selected.
+pub(super) fn parts(command: &Command<'_>, database: u64, mut tell: impl FnMut(Part<'_>)) {
+    let name = upper(&command.words, 0);
+    let script = hash_of_script(&name, command);
+    tell(Part::Head(Fingerprint::of((
+        database,
+        script.as_deref().unwrap_or(name.as_bytes()),
+    ))));
+    tell(Part::Data(&command.data(script.is_some())));
+    if command.is_whole {
+        tell(Part::End);
+    }
+}
+
 fn fingerprint(name: &str, command: &Command<'_>) -> Fingerprint {
-    let hash: Vec<u8> = match (name, command.words.get(1)) {
-        ("EVAL", Some(script)) => Sha1::digest(script)
-            .iter()
-            .flat_map(|byte| format!("{byte:02x}").into_bytes())
-            .collect(),
-        ("EVALSHA", Some(hash)) => hash.to_ascii_lowercase(),
-        _ => return Fingerprint::of_start(command.bytes),
-    };
-    Fingerprint::of((hash, Fingerprint::of_start(command.arguments)))
+    match hash_of_script(name, command) {
+        Some(hash) => Fingerprint::of((hash, Fingerprint::of_start(command.arguments))),
+        None => Fingerprint::of_start(command.bytes),
+    }
+}
+
+/// A client repeats an `EVALSHA` as `EVAL` if the server may have lost the script, and the other way round.
+fn hash_of_script(name: &str, command: &Command<'_>) -> Option<Vec<u8>> {
+    let second = command.words.get(1)?;
+    match name {
+        "EVAL" => Some(
+            Sha1::digest(second)
+                .iter()
+                .flat_map(|byte| format!("{byte:02x}").into_bytes())
+                .collect(),
+        ),
+        "EVALSHA" => Some(second.to_ascii_lowercase()),
+        _ => None,
+    }
 }

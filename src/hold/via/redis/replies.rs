@@ -6,7 +6,7 @@ use super::commands::{Kind, Note, SUBSCRIPTIONS};
 use crate::clients::redis::OUTAGE_PUSH;
 use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request};
 use crate::hold::via::session::Session;
-use crate::report::Refusal;
+use crate::report::{Refusal, RefusalKind};
 use crate::wire::report::{FENCING_PUSH, Fencing};
 use crate::wire::resp::addresses::Awaited;
 use crate::wire::resp::{Frame, ProtocolError, Replies};
@@ -156,6 +156,13 @@ impl Reader {
             _ if begins("-NOAUTH ") || begins("-WRONGPASS ") => {
                 (Outcome::Intercepted(Failure::login()), None)
             }
+            // Gates before version 0.10 refuse it in the words of Redis.
+            Kind::Unreadable => {
+                let why = String::from_utf8_lossy(self.start.trim_ascii_end());
+                (Outcome::Failed(Failure::new(RefusalKind::Final, &why)), None)
+            }
+            // Each worker of a stream creates its group at its start, and expects this error.
+            _ if begins("-BUSYGROUP ") => (Outcome::Declined, None),
             Kind::Exec if !is_fine => (Outcome::Unavailable, Some(Event::Aborted)),
             // A watched key has changed.
             Kind::Exec if begins("*-1") || begins("_") => (Outcome::Unavailable, Some(Event::RolledBack)),

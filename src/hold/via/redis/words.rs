@@ -1,5 +1,7 @@
 //! Reads single words of a command.
 
+use std::borrow::Cow;
+
 use crate::wire::resp::Requests;
 
 /// A command, or the start of a large one.
@@ -9,6 +11,8 @@ pub(super) struct Command<'c> {
     pub(super) is_whole: bool,
     /// In a call of a script, all that follows the script or its hash.
     pub(super) arguments: &'c [u8],
+    /// All that follows its name. `None` if the command was typed as a line.
+    behind_name: Option<&'c [u8]>,
 }
 
 impl<'c> Command<'c> {
@@ -19,7 +23,20 @@ impl<'c> Command<'c> {
             bytes: &received[..len],
             is_whole: !requests.is_passing(),
             arguments: requests.behind(received, len, 1).unwrap_or_default(),
+            behind_name: requests.behind(received, len, 0).filter(|_| !requests.is_line()),
         }
+    }
+
+    /// What follows the name, or else the script, as an array has it.
+    pub(super) fn data(&self, has_script: bool) -> Cow<'c, [u8]> {
+        if let Some(behind_name) = self.behind_name {
+            return if has_script { self.arguments } else { behind_name }.into();
+        }
+        let mut data = b"\r\n".to_vec();
+        for word in self.words.iter().skip(1 + usize::from(has_script)) {
+            data.extend([format!("${}\r\n", word.len()).as_bytes(), word, b"\r\n"].concat());
+        }
+        data.into()
     }
 }
 

@@ -1,0 +1,99 @@
+//! Hashes the data of a write as it passes, so that `hold` knows the same write again without keeping its bytes.
+
+use std::hash::{Hash, Hasher};
+
+use siphasher::sip::SipHasher13;
+
+use super::request::Fingerprint;
+
+/// A part of a write of the newest request. A request can have several writes, and data can still come after its answer.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::hold) enum Part<'d> {
+    /// Begins a write. It stands for all that precedes the data, such as a statement's text.
+    Head(Fingerprint),
+    Data(&'d [u8]),
+    /// Without it, the write was cut.
+    End,
+}
+
+/// A hash that doesn't depend on how its bytes are split.
+#[derive(Clone, Default)]
+pub(in crate::hold) struct Digest(SipHasher13);
+
+/// A write, as far as it has come.
+pub(super) struct Content {
+    pub(super) head: Fingerprint,
+    pub(super) len: u64,
+    digest: Digest,
+    /// The hashes at the length 0, and at each power of two from [`CHECKPOINT_MIN`] on.
+    checkpoints: Vec<Fingerprint>,
+    /// The lengths at which earlier writes with this head were cut, in ascending order.
+    cuts: Vec<u64>,
+    /// The hashes at those lengths.
+    at_cuts: Vec<Fingerprint>,
+}
+
+impl Digest {
+    pub(in crate::hold) fn of(bytes: &[u8]) -> Digest {
+        let mut digest = Digest::default();
+        digest.add(bytes);
+        digest
+    }
+
+    pub(in crate::hold) fn add(&mut self, bytes: &[u8]) {
+        self.0.write(bytes);
+    }
+
+    pub(in crate::hold) fn fingerprint(&self) -> Fingerprint {
+        Fingerprint(self.0.finish())
+    }
+}
+
+impl Content {
+    pub(super) fn new(head: Fingerprint, cuts: Vec<u64>) -> Content {
+        let mut digest = Digest::default();
+        head.hash(&mut digest.0);
+        Content {
+            head,
+            len: 0,
+            checkpoints: vec![digest.fingerprint()],
+            digest,
+            cuts,
+            at_cuts: Vec::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, mut data: &[u8]) {
+        while !data.is_empty() {
+            let checkpoint = (self.len + 1).next_power_of_two().max(CHECKPOINT_MIN);
+            let cut = self.cuts.get(self.at_cuts.len()).copied().unwrap_or(u64::MAX);
+            let room = usize::try_from(checkpoint.min(cut) - self.len).unwrap_or(usize::MAX);
+            let (piece, rest) = data.split_at(room.min(data.len()));
+            self.digest.add(piece);
+            self.len += piece.len() as u64;
+            if self.len == checkpoint {
+                self.checkpoints.push(self.fingerprint());
+            }
+            if self.len == cut {
+                self.at_cuts.push(self.fingerprint());
+            }
+            data = rest;
+        }
+    }
+
+    pub(super) fn fingerprint(&self) -> Fingerprint {
+        self.digest.fingerprint()
+    }
+
+    pub(super) fn last_checkpoint(&self) -> Fingerprint {
+        *self.checkpoints.last().expect("the length 0 has one")
+    }
+
+    /// The hashes by which a cut write can recognise this one.
+    pub(super) fn into_prefixes(mut self) -> Vec<Fingerprint> {
+        self.checkpoints.append(&mut self.at_cuts);
+        self.checkpoints
+    }
+}
+
+const CHECKPOINT_MIN: u64 = 256;
