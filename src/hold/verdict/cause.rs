@@ -44,7 +44,7 @@ pub(in crate::hold) enum Cause {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(in crate::hold) enum Unrepeated {
     #[error(
-        "{} at {way} has failed, and the job has not sent the same again: {why}",
+        "{} at {way} has failed, and hold has found no exact repetition: {why}",
         printable(what)
     )]
     Write {
