@@ -1,11 +1,11 @@
 //! A gate's refusal, as its clients read it. The reason is for programs, and the detail is for people.
 //!
-//! Released gates put three more facts into the detail, in fixed words. Only this file reads them.
+//! Released gates put four more facts into the detail, in fixed words. Only this file reads them.
 
 use std::fmt;
 
 use crate::base::Reason;
-use crate::base::reason::WENT_BACK;
+use crate::base::reason::{INTERRUPTED, WENT_BACK};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Refusal {
@@ -65,6 +65,11 @@ impl Refusal {
             }
             Some(_) | None => self.clone(),
         }
+    }
+
+    /// Whether the gate has stopped a statement for a passing cause, and nothing more of it can take effect.
+    pub(crate) fn is_interruption(&self) -> bool {
+        self.reason == Some(Reason::UpstreamFailed) && self.text.contains(INTERRUPTED)
     }
 
     /// Whether the token is stale because the numbers of its lock service went back.

@@ -356,7 +356,7 @@ fn lose_answer(db: &Database, relay: &Relay, mut old: Client) -> Client {
     lock
 }
 
-fn with_user(setup: Setup) -> Setup {
+pub(super) fn with_user(setup: Setup) -> Setup {
     let password = format!("password_file: {:?}", PKI.path("password"));
     setup.upstream("username: boss").upstream(&password)
 }

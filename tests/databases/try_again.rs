@@ -1,14 +1,16 @@
 //! An error that invites a retry says that nothing is written. That holds with and without a fence.
 
 use crate::databases::client::Client;
-use crate::databases::database::{BLOCKED, Database, PKI, insert};
-use crate::harness::gate::{Gate, PATIENCE, Setup, wait_until};
+use crate::databases::database::{BLOCKED, Database, insert};
+use crate::databases::proof::with_user;
+use crate::harness::gate::{Gate, PATIENCE, Setup, ask, wait_until};
 use crate::harness::relay::Way;
 
 for_both!(
     committed_write_without_a_fence_is_unknown_if_its_answer_is_lost,
     running_write_without_a_fence_is_unknown_after_a_stop,
     procedure_that_has_committed_a_part_is_unknown_after_a_stop,
+    reset_invites_a_retry_only_if_the_transaction_is_surely_aborted,
 );
 
 fn without_fences(db: &Database) -> [Setup; 3] {
@@ -71,12 +73,31 @@ fn call_procedure(db: &Database, client: &mut Client) -> Client {
 }
 
 fn procedure_that_has_committed_a_part_is_unknown_after_a_stop(db: &Database) {
-    let password = format!("password_file: {}", PKI.show("password"));
-    let gate = impatient_gate(db, db.setup("").upstream("username: boss").upstream(&password));
+    let gate = impatient_gate(db, with_user(db.setup("")));
     let mut holder = db.holder(&gate, 33);
     let _latch = call_procedure(db, &mut holder);
     gate.signal(libc::SIGTERM);
     db.refuses(holder.answer(), "upstream-failed");
+    assert_eq!(db.writes(), [33]);
+}
+
+fn reset_invites_a_retry_only_if_the_transaction_is_surely_aborted(db: &Database) {
+    let gate = with_user(db.pooled_setup("")).start(db.port);
+    for (before, reason) in [
+        ("", db.pick("draining", "upstream-failed")),
+        ("COMMIT;", "upstream-failed"),
+    ] {
+        let mut client = db.begin(&gate, "a", 33);
+        let _latch = db.lock_latch();
+        client.send(&format!("{}; {before} {BLOCKED}", insert(33)));
+        db.wait_until_blocked();
+        ask("POST", "/api/v1/fences/reset")
+            .field("Content-Type", "application/json")
+            .body(r#"{"resource":"a","token":"3","reason":"a new lock"}"#)
+            .send(gate.admin)
+            .is_ok();
+        db.refuses(client.answer(), reason);
+    }
     assert_eq!(db.writes(), [33]);
 }
 

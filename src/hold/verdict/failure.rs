@@ -18,7 +18,12 @@ impl Failure {
     }
 
     pub(in crate::hold) fn of(refusal: &Refusal) -> Failure {
-        Failure::new(refusal.kind(), &refusal.to_string())
+        // A job may begin such a statement's work again in other words, as after "try again".
+        let kind = match refusal.is_interruption() {
+            true => RefusalKind::Temporary,
+            false => refusal.kind(),
+        };
+        Failure::new(kind, &refusal.to_string())
     }
 
     pub(in crate::hold) fn broken() -> Failure {

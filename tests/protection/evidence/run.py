@@ -123,7 +123,7 @@ class Scene:
 
     def serve(self, listener, port=GATE_PORT):
         listener = listener | {"bind": f"127.0.0.1:{port}"}
-        config = {"version": self.version, "store": {"kind": "file", "path": "marks"}, "listeners": [listener]}
+        config = {"version": self.version, "store": {"kind": "file", "path": "marks"}, "shutdown_timeout": "10s", "listeners": [listener]}
         Path("gate.yaml").write_text(json.dumps(config))
         self.gate = Server(f"{FENCEGATE} serve -c gate.yaml", lambda: socket.create_connection(("127.0.0.1", port)))
 
@@ -182,6 +182,11 @@ class Scene:
 
     def logs(self, words):
         until(lambda: words in Path("log").read_text(), words)
+
+    def jobs_sleep(self):
+        store = CLIENTS[PROTOCOL](STORE_PORT)
+        question = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
+        until(lambda: store.send(question).fetchone()[0] == len(self.jobs), "the jobs' statements")
 
     def stays_silent(self):
         time.sleep(4)

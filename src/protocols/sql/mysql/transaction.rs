@@ -10,7 +10,7 @@ use super::proof::Borrowed;
 use crate::base::Reason;
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::transaction::{
-    Aside, Failure, Handling, Move, Rest, Transaction, Transactional, put_before,
+    Aside, Cancelled, Failure, Handling, Move, Rest, Transaction, Transactional, put_before,
 };
 use crate::protocols::sql::{End, Holder, Link, Session, proof};
 use crate::wire::conversation::{Activity, Conversation};
@@ -189,7 +189,7 @@ impl Transactional for Mysql {
         proof::admit(&mut session.holder, &session.link.client.stream, &mut line).await
     }
 
-    async fn quiesce(server: &mut Server<'_>, failure: &Failure) -> Result<Rest, End> {
+    async fn quiesce(server: &mut Server<'_>, cancelled: &Cancelled) -> Result<Rest, End> {
         let mut rest = Rest::default();
         while !server.is_at_rest() {
             if server.conversation.activity() == Activity::Unfinished {
@@ -202,7 +202,7 @@ impl Transactional for Mysql {
             {
                 let sequence = server.answers[start + HEADER - 1];
                 server.answers.truncate(start);
-                server.answers.extend(error(sequence, &failure.text));
+                server.answers.extend(error(sequence, &cancelled.otherwise.text));
             }
         }
         if server.conversation.has_failed() {

@@ -10,7 +10,9 @@ use super::proof::Borrowed;
 use super::set::RESERVED;
 use crate::base::Reason;
 use crate::marks::keeper::Flight;
-use crate::protocols::sql::transaction::{Aside, Failure, Handling, Move, Rest, Transaction, Transactional};
+use crate::protocols::sql::transaction::{
+    Aside, Cancelled, Failure, Handling, Move, Rest, Transaction, Transactional,
+};
 use crate::protocols::sql::{End, Holder, Link, Session, proof};
 use crate::wire::conversation::{Activity, Conversation};
 use crate::wire::postgres::{
@@ -210,8 +212,8 @@ impl Transactional for Postgres {
         proof::check_new_cases(holder, &mut line).await
     }
 
-    async fn quiesce(server: &mut Server<'_>, failure: &Failure) -> Result<Rest, End> {
-        finish_batch(server, Some(failure)).await
+    async fn quiesce(server: &mut Server<'_>, cancelled: &Cancelled) -> Result<Rest, End> {
+        finish_batch(server, Some(cancelled)).await
     }
 
     async fn roll_back(&mut self, server: &mut Server<'_>, rest: Rest, lasts: bool) -> Result<bool, End> {
@@ -230,14 +232,15 @@ impl Transactional for Postgres {
     }
 }
 
-/// Reads the answers to all that the server has got, and ends a batch that the client has left open. With a
-/// `failure`, such a batch fails, because its Sync could commit.
-async fn finish_batch(server: &mut Server<'_>, failure: Option<&Failure>) -> Result<Rest, End> {
+/// Reads the answers to all that the server has got, and ends a batch that the client has left open. With
+/// `cancelled`, such a batch fails, because its Sync could commit.
+async fn finish_batch(server: &mut Server<'_>, cancelled: Option<&Cancelled>) -> Result<Rest, End> {
     let mut rest = Rest {
         has_failed: server.conversation.has_failed(),
         is_broken_off: false,
     };
     let mut has_interrupted = false;
+    let mut replaced = None;
     while !server.is_at_rest() {
         let conversation = &*server.conversation;
         if conversation.activity() == Activity::Closing || conversation.is_uncounted() {
@@ -247,7 +250,7 @@ async fn finish_batch(server: &mut Server<'_>, failure: Option<&Failure>) -> Res
         }
         if conversation.activity() == Activity::Unfinished && (!has_interrupted || conversation.is_copying())
         {
-            let mut messages = match failure {
+            let mut messages = match cancelled {
                 _ if conversation.is_copying() => message(b'f', format!("{MISSING}\0").as_bytes()),
                 Some(_) if !rest.has_failed => execute(MISSING),
                 _ => Vec::new(),
@@ -264,16 +267,24 @@ async fn finish_batch(server: &mut Server<'_>, failure: Option<&Failure>) -> Res
         };
         let answer = &server.answers[start..];
         let has = |part: &str| memmem::find(answer, part.as_bytes()).is_some();
-        match (answer[0], failure) {
+        match (answer[0], cancelled) {
             (b'Z', _) if rest.is_broken_off => server.answers.truncate(start),
             (b'E', _) if has("\0C34000\0") && has(MISSING) => server.answers.truncate(start),
-            (b'E', Some(failure)) if has("\0C57014\0") => {
+            (b'E', Some(Cancelled { otherwise, .. })) if has("\0C57014\0") => {
                 server.answers.truncate(start);
-                server.answers.extend(error(failure.reason, &failure.text));
+                server.answers.extend(error(otherwise.reason, &otherwise.text));
+                replaced = Some(start..server.answers.len());
                 rest.has_failed = true;
             }
             (kind, _) => rest.has_failed |= kind == b'E',
         }
+    }
+    if let (Some(place), Some(Cancelled { if_aborted, .. })) = (replaced, cancelled)
+        && server.conversation.is_aborted()
+    {
+        server
+            .answers
+            .splice(place, error(if_aborted.reason, &if_aborted.text));
     }
     Ok(rest)
 }

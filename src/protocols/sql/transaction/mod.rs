@@ -93,10 +93,10 @@ pub(crate) trait Transactional: Dialect {
     }
 
     /// Reads the answers to all that the server has got, and breaks off what the client has not finished. The error
-    /// of a cancelled statement becomes `failure`.
+    /// of a cancelled statement is replaced.
     fn quiesce(
         aside: &mut Aside<'_, Self::Conversation>,
-        failure: &Failure,
+        cancelled: &Cancelled,
     ) -> impl Future<Output = Result<Rest, End>> + Send;
 
     /// Rolls back what is open. With `lasts`, it leaves an empty transaction for the client to end. False if the
@@ -124,6 +124,13 @@ pub(crate) enum Move<T> {
     Incomplete,
     /// The server has to answer first.
     Early,
+}
+
+/// The error for a statement that the gate has cancelled.
+pub(crate) struct Cancelled {
+    /// See [`Conversation::is_aborted`].
+    pub if_aborted: Failure,
+    pub otherwise: Failure,
 }
 
 /// How the server has come to rest.

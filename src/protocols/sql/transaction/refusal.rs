@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::aside::{Aside, put_before};
 use super::state::Failure;
-use super::{Rest, Transactional, Transactions};
+use super::{Cancelled, Rest, Transactional, Transactions};
 use crate::base::Reason;
 use crate::gate::OUTDATED;
 use crate::gate::admission::Refusal;
@@ -54,11 +54,14 @@ impl<C: Conversation> Transactions<C> {
                 failure = with_effect(&failure, Effect::Unknown);
             }
         }
-        let of_cancelled = match session.is_fenced() {
-            true => with_effect(&failure, Effect::Partial),
-            false => failure.clone(),
+        let cancelled = Cancelled {
+            if_aborted: failure.clone(),
+            otherwise: match session.is_fenced() {
+                true => with_effect(&failure, Effect::Partial),
+                false => failure.clone(),
+            },
         };
-        let Some((rest, mut is_calm)) = quiesce(session, &of_cancelled).await else {
+        let Some((rest, mut is_calm)) = quiesce(session, &cancelled).await else {
             return Err(end);
         };
         let patience = session.holder.gate().settings.response_timeout;
@@ -148,7 +151,10 @@ impl<C: Conversation> Transactions<C> {
 
 /// Cancels the session's statements until the server has answered them. The flag says that no request to cancel is
 /// still on its way: it could hit the connection's next user.
-async fn quiesce<D: Transactional>(session: &mut Session<'_, D>, failure: &Failure) -> Option<(Rest, bool)> {
+async fn quiesce<D: Transactional>(
+    session: &mut Session<'_, D>,
+    cancelled: &Cancelled,
+) -> Option<(Rest, bool)> {
     let (dialect, gate) = (&session.dialect, session.holder.gate());
     let lapse = session.flight.as_ref().and_then(Flight::lapse_waiter);
     let Link {
@@ -157,7 +163,7 @@ async fn quiesce<D: Transactional>(session: &mut Session<'_, D>, failure: &Failu
     let mut aside = Aside::new(server, conversation, &mut session.answer_len);
     let has_ended = Notify::new();
     let reading = async {
-        let rest = D::quiesce(&mut aside, failure).await;
+        let rest = D::quiesce(&mut aside, cancelled).await;
         has_ended.notify_one();
         rest.ok()
     };
