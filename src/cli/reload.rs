@@ -15,7 +15,7 @@ pub(super) struct Arguments {
     #[command(flatten)]
     admin: AdminOptions,
     /// Stop fencing requests under the earlier names of their resources too. Use this when no client can
-    /// still hold a lock from before the change of the names.
+    /// still hold a lock from before the change of the names. It also allows a change between `format: integer` and `hex`.
     #[arg(long)]
     forget_old_names: bool,
     /// Afterwards, let all gates forget which of this listener's servers was the newest primary. Use this to go back

@@ -14,6 +14,7 @@ use super::own_password::OwnPassword;
 use super::problem::At;
 use super::reader::{Item, Map, Places, Reader};
 use super::sentinels::{SentinelAccess, SentinelKeys};
+use super::session_keys::SessionKeys;
 use super::shape::{Key, Shape};
 use super::tls::{self, Alpn, ClientTlsKeys, ServerTlsKeys};
 use super::tree::Value;
@@ -76,6 +77,8 @@ pub struct Listener {
     pub(crate) role: Option<Arc<Role>>,
     /// The warnings about its whole configuration, for the admin address.
     pub(crate) all_warnings: OnceLock<Arc<[String]>>,
+    /// Set before it serves.
+    pub(crate) session_keys: OnceLock<SessionKeys>,
     /// What it uses together with the other listeners of its configuration.
     pub(crate) common: Arc<Common>,
     /// Set when all listeners are read.
@@ -233,6 +236,7 @@ impl ListenerKeys {
             access: reader.access.clone(),
             behaviour: reader.behaviour,
             all_warnings: OnceLock::new(),
+            session_keys: OnceLock::new(),
             common: Arc::clone(&reader.common),
             all_binds: OnceLock::new(),
             role: None,

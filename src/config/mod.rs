@@ -36,6 +36,7 @@ mod rule;
 mod secret;
 mod secret_text;
 mod sentinels;
+mod session_keys;
 mod several;
 mod shape;
 mod split_paths;
@@ -83,6 +84,7 @@ pub(crate) use self::rule::{Drain, build_rules_with};
 pub(crate) use self::secret::RandomFile;
 pub use self::secret::{in_file, read_secret};
 pub(crate) use self::sentinels::{SentinelAccess, SentinelKeys};
+pub(crate) use self::session_keys::SessionKeys;
 pub(crate) use self::several::{DatabaseUrl, RedisUrl, Several};
 pub use self::shape::{Form, Key, Shape};
 pub use self::store::{EtcdStore, EtcdTls, EtcdUser, Password, Store};
@@ -164,6 +166,14 @@ impl<S> Config<S> {
     #[must_use]
     pub fn as_json(&self) -> Json {
         reader::assemble(&self.shown)
+    }
+
+    /// Gives each listener the keys that a reload compares. `shown` is [`Config::as_json`].
+    pub(crate) fn set_session_keys(&self, shown: &Json) {
+        for (index, one) in self.listeners.iter().enumerate() {
+            let keys = &one.listener.session_keys;
+            keys.get_or_init(|| SessionKeys::of(&shown["listeners"][index]));
+        }
     }
 }
 

@@ -12,12 +12,13 @@ use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use super::recheck::Recheck;
-use super::sessions::StricterRules;
+use super::sessions::Change;
+use super::successors::Successor;
 use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol, Siblings, entry};
 use crate::base::Idle;
 use crate::config::{self, Listener};
 use crate::decide::proof::{self, Case};
-use crate::decide::rules::{Former, Mode, Renaming, RuleTerms, Rules, take_over_all};
+use crate::decide::rules::{Former, Mode, Rename, Renaming, RuleTerms, Rules, take_over_all};
 use crate::gate::upstream::{Amiss, Finding};
 use crate::net::Watched;
 use crate::observe::{Decisions, UpstreamLevels};
@@ -61,6 +62,12 @@ pub trait Settings: Debug + Send + Sync {
     #[doc(hidden)]
     fn renaming(&self, _before: &dyn Settings) -> Option<Renaming> {
         None
+    }
+
+    /// The fences whose names differ from those of `before`, or without it from those of all earlier rules.
+    #[doc(hidden)]
+    fn renamed_fences(&self, _before: Option<&dyn Settings>) -> Vec<Rename> {
+        Vec::new()
     }
 
     /// Takes over the names of these earlier settings now, and not only when the gate is made.
@@ -169,6 +176,16 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn prepare_for_sessions_of(&self, _earlier: &dyn AnyGate) {}
     /// Tells a new gate where it finds the gates of the other listeners.
     fn join(&self, _siblings: &Arc<Siblings>) {}
+    /// Ends the sessions that can't move to `latest`, because it leads to another server. Returns their number.
+    #[doc(hidden)]
+    fn end_stranded_sessions(&self, _latest: &dyn AnyGate) -> usize {
+        0
+    }
+    /// Whether a write may be under way that began under these rules, and the last `others` have stricter ones.
+    #[doc(hidden)]
+    fn has_overruled_work(&self) -> bool {
+        false
+    }
     /// How many sessions have commands at the store that could write past the rules of the last `others`.
     fn loose_sessions(&self) -> usize {
         0
@@ -236,6 +253,18 @@ impl<P: Protocol> Settings for TypedSettings<P> {
     fn renaming(&self, before: &dyn Settings) -> Option<Renaming> {
         let before = before.as_any().downcast_ref::<P::Settings>()?;
         Some(Former::renaming(&**P::rules(&self.0), P::rules(before)))
+    }
+
+    fn renamed_fences(&self, before: Option<&dyn Settings>) -> Vec<Rename> {
+        let rules = P::rules(&self.0);
+        let earlier: Vec<_> = match before {
+            Some(before) => before.as_any().downcast_ref().map(P::rules).into_iter().collect(),
+            None => rules.former().iter().collect(),
+        };
+        earlier
+            .into_iter()
+            .flat_map(|earlier| rules.renamed_fences(earlier))
+            .collect()
     }
 
     fn inherit(&self, before: &[&dyn Settings]) {
@@ -344,19 +373,39 @@ impl<P: Protocol> AnyGate for Gate<P> {
         let follows = latest
             .and_then(typed)
             .is_some_and(|latest| P::follows(self, latest));
-        let stricter = others.iter().filter_map(|other| match typed::<P>(*other) {
-            Some(other) => {
-                let is_stricter = P::rules(&other.settings).is_stricter_than(P::rules(&self.settings));
-                is_stricter.then(|| StricterRules::SameProtocol(Arc::clone(&other.settings)))
-            }
-            None => {
+        let mut changes = Vec::new();
+        let mut successors = Vec::new();
+        for other in others {
+            if let Some(other) = typed::<P>(*other) {
+                changes.extend(other.changes_from(self, follows));
+                successors.push(Successor {
+                    listener: Arc::clone(&other.listener),
+                    settings: Arc::clone(&other.settings),
+                });
+            } else {
                 let mut rules = other.rule_counters().into_iter().filter_map(|(rule, _)| rule);
-                rules
-                    .any(|rule| rule.mode == Mode::Enforce)
-                    .then_some(StricterRules::OtherProtocol)
+                changes.extend(
+                    rules
+                        .any(|rule| rule.mode == Mode::Enforce)
+                        .then_some(Change::Other),
+                );
             }
-        });
-        self.sessions.end_outdated(stricter.collect(), follows)
+        }
+        if !successors.is_empty() {
+            self.successors.store(Arc::new(successors));
+        }
+        self.sessions.end_outdated(changes, follows)
+    }
+
+    fn end_stranded_sessions(&self, latest: &dyn AnyGate) -> usize {
+        match typed(latest).is_some_and(|latest| P::follows(self, latest)) {
+            true => 0,
+            false => self.sessions.end_outdated(vec![Change::Other], false),
+        }
+    }
+
+    fn has_overruled_work(&self) -> bool {
+        self.sessions.has_overruled_work()
     }
 
     fn prepare_for_sessions_of(&self, earlier: &dyn AnyGate) {

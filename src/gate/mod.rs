@@ -5,7 +5,7 @@
 //! A gate belongs to one listener of one configuration. When the configuration is replaced, the listener gets
 //! a new gate, and its connections stay. A connection asks [`CurrentGate::get`] before each request, and a
 //! request ends under the gate that it began with. A session that can't move to the new gate stays under the
-//! old one, unless it could write past the new rules (`sessions.rs`).
+//! old one, unless it could write past the new settings (`sessions.rs`, `successors.rs`).
 
 mod accept;
 pub mod admission;
@@ -20,6 +20,7 @@ pub(crate) mod report;
 mod session_state;
 mod sessions;
 mod siblings;
+mod successors;
 pub mod upstream;
 
 use std::fmt::Debug;
@@ -46,6 +47,7 @@ pub(crate) use self::session_state::{SessionState, TrackedSession};
 use self::sessions::OpenSessions;
 pub(crate) use self::sessions::{OUTDATED, OpenSession};
 pub(crate) use self::siblings::Siblings;
+use self::successors::Successor;
 use self::upstream::{Amiss, Following, Guide, Pool, Route, Search, Slots};
 use crate::base::Idle;
 use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Section};
@@ -226,6 +228,8 @@ pub struct Gate<P: Protocol> {
     pub wait_limit: WaitLimit,
     /// The sessions that are open under this gate.
     pub(crate) sessions: Arc<OpenSessions<P::Settings>>,
+    /// Empty until a reload has replaced or removed this gate.
+    successors: ArcSwap<Vec<Successor<P::Settings>>>,
     /// See [`AnyGate::join`].
     siblings: OnceLock<Arc<Siblings>>,
     /// How many connections to the backend there may be.
@@ -273,6 +277,7 @@ impl<P: Protocol> Gate<P> {
         Gate {
             following,
             sessions: Arc::default(),
+            successors: ArcSwap::default(),
             siblings: OnceLock::new(),
             decisions: by_rule.chain(unmatched).collect(),
             wait_limit: WaitLimit::new(P::max_waiting(&settings)),

@@ -7,27 +7,37 @@
 
 use std::collections::HashMap;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use parking_lot::Mutex;
 
+use crate::base::per_thread::PerThread;
+use crate::decide::rules::Allow;
+
 /// The open sessions of a gate whose settings have the type `S`.
 pub(crate) struct OpenSessions<S> {
     list: Mutex<List<S>>,
-    has_stricter_rules: AtomicBool,
+    writes: PerThread<AtomicUsize>,
+    has_changes: AtomicBool,
     /// The present rules are stricter than this gate's, whether its sessions follow them or not.
     is_overruled: AtomicBool,
 }
 
-/// Rules of the present configuration that could stop a write which this gate lets through.
-pub(super) enum StricterRules<S> {
-    /// The settings with these rules.
-    SameProtocol(Arc<S>),
-    /// Rules of another protocol, which can't be compared with this gate's.
-    OtherProtocol,
+/// Something in the present configuration that could stop a write which this gate lets through.
+pub(super) enum Change<S> {
+    /// The settings with stricter rules.
+    Rules(Arc<S>),
+    /// The hosts that may connect.
+    Hosts(Allow),
+    /// Something that no session can follow, such as the rules of another protocol.
+    Other,
 }
+
+/// A write without a session. It counts in [`OpenSessions::has_overruled_work`] until this is dropped.
+pub(crate) struct OpenWrite<'a>(&'a AtomicUsize);
 
 /// One session's place in [`OpenSessions`]. It leaves the list when this is dropped.
 pub(crate) struct OpenSession<S> {
@@ -36,14 +46,14 @@ pub(crate) struct OpenSession<S> {
     signal: Arc<Signal>,
 }
 
-/// Whether a session is fenced as tightly as the stricter rules of these settings would fence it.
-type Obeys<S> = Box<dyn Fn(&S) -> bool + Send>;
+/// Whether a session may go on after this change.
+type Obeys<S> = Box<dyn Fn(&Change<S>) -> bool + Send>;
 
 struct List<S> {
     open: HashMap<u64, (Arc<Signal>, Obeys<S>)>,
     next: u64,
     /// They stay here for sessions that open after the reload: a client may have connected just before it.
-    stricter: Vec<StricterRules<S>>,
+    changes: Vec<Change<S>>,
 }
 
 #[derive(Default)]
@@ -51,6 +61,8 @@ struct Signal {
     is_outdated: AtomicBool,
     is_watched: AtomicBool,
     is_loose: AtomicBool,
+    /// See [`OpenSession::set_current`].
+    is_current: AtomicBool,
     /// A session sets this before it looks at `is_outdated`, and a reload takes it after setting that. The
     /// lock orders both, so one of them sees the other.
     task: Mutex<Option<Waker>>,
@@ -58,18 +70,20 @@ struct Signal {
 
 impl<S> OpenSessions<S> {
     /// Adds a session that can still change what it writes, or with which token. All stricter rules end it.
-    pub(crate) fn open(self: &Arc<Self>) -> OpenSession<S> {
-        self.open_unless(|_| false)
+    pub(crate) fn open(self: &Arc<Self>, ip: IpAddr) -> OpenSession<S> {
+        self.open_unless(ip, |_| false)
     }
 
     /// Adds a session. Stricter rules end it, unless it `obeys` them already.
     pub(crate) fn open_unless(
         self: &Arc<Self>,
+        ip: IpAddr,
         obeys: impl Fn(&S) -> bool + Send + 'static,
     ) -> OpenSession<S> {
-        let (signal, obeys): (Arc<Signal>, Obeys<S>) = (Arc::default(), Box::new(obeys));
+        let signal = Arc::<Signal>::default();
+        let obeys: Obeys<S> = Box::new(move |change| change.spares(ip, &obeys));
         let mut list = self.list.lock();
-        if is_outdated(&obeys, &list.stricter) {
+        if !list.changes.iter().all(&obeys) {
             signal.raise();
         }
         let number = list.next;
@@ -82,9 +96,34 @@ impl<S> OpenSessions<S> {
         }
     }
 
-    /// Whether a request that begins under this gate could write past the present rules.
-    pub(crate) fn has_stricter_rules(&self) -> bool {
-        self.has_stricter_rules.load(Ordering::Relaxed)
+    /// Counts a write of a protocol without sessions.
+    #[inline]
+    pub(crate) fn open_write(&self) -> OpenWrite<'_> {
+        let count = self.writes.mine();
+        count.fetch_add(1, Ordering::Relaxed);
+        OpenWrite(count)
+    }
+
+    /// Whether a request of this client that begins under this gate could write past the present settings.
+    #[inline]
+    pub(crate) fn is_outdated_for(&self, ip: IpAddr) -> bool {
+        self.has_changes.load(Ordering::Relaxed)
+            && !self
+                .list
+                .lock()
+                .changes
+                .iter()
+                .all(|change| change.spares(ip, |_| false))
+    }
+
+    /// Whether a write may be under way that the present rules would put under other fences.
+    pub(super) fn has_overruled_work(&self) -> bool {
+        let works = |(signal, _): &(Arc<Signal>, Obeys<S>)| {
+            signal.is_outdated.load(Ordering::Relaxed) || !signal.is_current.load(Ordering::Acquire)
+        };
+        self.is_overruled.load(Ordering::Relaxed)
+            && (self.writes.iter().any(|count| count.load(Ordering::Acquire) > 0)
+                || self.list.lock().open.values().any(works))
     }
 
     /// How many loose sessions could write past the present rules.
@@ -97,19 +136,19 @@ impl<S> OpenSessions<S> {
         list.open.values().filter(is_loose).count()
     }
 
-    /// Tells the sessions to end that could write past these rules, unless they `follow` the reload. Returns their
+    /// Tells the sessions to end that could write past these changes, unless they `follow` the reload. Returns their
     /// number.
-    pub(super) fn end_outdated(&self, stricter: Vec<StricterRules<S>>, follow: bool) -> usize {
-        self.is_overruled.store(!stricter.is_empty(), Ordering::Relaxed);
-        let stricter = if follow { Vec::new() } else { stricter };
+    pub(super) fn end_outdated(&self, changes: Vec<Change<S>>, follow: bool) -> usize {
+        let is_overruled = changes.iter().any(|change| !matches!(change, Change::Hosts(_)));
+        self.is_overruled.store(is_overruled, Ordering::Relaxed);
+        let changes = if follow { Vec::new() } else { changes };
         let mut list = self.list.lock();
-        self.has_stricter_rules
-            .store(!stricter.is_empty(), Ordering::Relaxed);
-        list.stricter = stricter;
+        self.has_changes.store(!changes.is_empty(), Ordering::Relaxed);
+        list.changes = changes;
         let outdated = list
             .open
             .values()
-            .filter(|(_, obeys)| is_outdated(obeys, &list.stricter));
+            .filter(|(_, obeys)| !list.changes.iter().all(obeys));
         outdated.map(|(signal, _)| usize::from(signal.raise())).sum()
     }
 }
@@ -129,6 +168,16 @@ impl<S> OpenSession<S> {
     #[inline]
     pub(crate) fn set_loose(&self, is_loose: bool) {
         self.signal.is_loose.store(is_loose, Ordering::Relaxed);
+    }
+
+    /// Says that the session has no write under other fences than those of the latest rules, unless it is outdated.
+    #[inline]
+    pub(crate) fn set_current(&self, is_current: bool) {
+        self.signal.is_current.store(is_current, Ordering::Release);
+    }
+
+    pub(crate) fn is_current(&self) -> bool {
+        self.signal.is_current.load(Ordering::Relaxed)
     }
 
     /// Ready when the session has to end. Only the session's own task may poll this.
@@ -157,11 +206,21 @@ impl Signal {
     }
 }
 
-fn is_outdated<S>(obeys: &Obeys<S>, stricter: &[StricterRules<S>]) -> bool {
-    stricter.iter().any(|rules| match rules {
-        StricterRules::SameProtocol(settings) => !obeys(settings),
-        StricterRules::OtherProtocol => true,
-    })
+impl<S> Change<S> {
+    fn spares(&self, ip: IpAddr, obeys: impl Fn(&S) -> bool) -> bool {
+        match self {
+            Change::Rules(settings) => obeys(settings),
+            Change::Hosts(hosts) => hosts.fits_address(ip),
+            Change::Other => false,
+        }
+    }
+}
+
+impl Drop for OpenWrite<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Release);
+    }
 }
 
 impl<S> Drop for OpenSession<S> {
@@ -175,11 +234,12 @@ impl<S> Default for OpenSessions<S> {
         let list = List {
             open: HashMap::new(),
             next: 0,
-            stricter: Vec::new(),
+            changes: Vec::new(),
         };
         OpenSessions {
             list: Mutex::new(list),
-            has_stricter_rules: AtomicBool::new(false),
+            writes: PerThread::default(),
+            has_changes: AtomicBool::new(false),
             is_overruled: AtomicBool::new(false),
         }
     }
@@ -188,7 +248,7 @@ impl<S> Default for OpenSessions<S> {
 impl<S> fmt::Debug for OpenSessions<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OpenSessions")
-            .field("has_stricter_rules", &self.has_stricter_rules)
+            .field("has_changes", &self.has_changes)
             .finish_non_exhaustive()
     }
 }
@@ -203,4 +263,4 @@ impl<S> fmt::Debug for OpenSession<S> {
 
 /// Why an outdated session ends, for its client and for the log.
 pub(crate) const OUTDATED: &str =
-    "a reload has brought stricter rules, which this connection could write past; connect again";
+    "a reload has brought stricter rules or settings, which this connection could write past; connect again";

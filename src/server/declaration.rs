@@ -4,7 +4,7 @@
 //! It has each listener's name, port, backend and [`Reading`], and of each rule the keys in [`RULE_KEYS`]. These hold no
 //! password and no file's content.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
@@ -247,22 +247,39 @@ impl List {
         format!("{whole:#}")
     }
 
-    /// The fences that enforce. Their rule is `listener`, and their format stands for its kind.
+    /// The format for each template of a resource. `None` stands for the names that clients give.
+    fn formats(&self) -> HashMap<Option<&str>, TokenFormat> {
+        let listed = self.rules.iter().filter_map(|rule| rule["fences"].as_array());
+        let fences = self.rules.iter().chain(listed.flatten());
+        let formats = fences.filter(|fence| !fence["resource"].is_null()).map(|fence| {
+            let format = fence["token"]["format"].as_str().and_then(TokenFormat::named);
+            (fence["resource"].as_str(), format.unwrap_or_default())
+        });
+        formats
+            .filter(|(_, format)| *format != TokenFormat::Pair)
+            .collect()
+    }
+
+    /// The fences that enforce. Their rule is `listener`.
     pub(super) fn fences(&self, listener: &str) -> impl Iterator<Item = Fenced> {
         let rule = Arc::<str>::from(listener);
+        let formats = self.formats();
         self.names.iter().map(move |names| {
             let parts = names.parts.iter().map(|part| match part {
                 Part::Text(text) => ShapePart::Text(text.as_str().into()),
                 Part::Segment => ShapePart::Segment,
                 Part::Any => ShapePart::Any,
             });
+            let format = formats
+                .get(&Some(&*names.resource))
+                .or_else(|| formats.get(&None));
             Fenced {
                 rule: Arc::clone(&rule),
                 mode: Mode::Enforce,
                 shape: Shape::new(&names.resource, parts),
                 format: match names.pairs {
                     true => TokenFormat::Pair,
-                    false => TokenFormat::Integer,
+                    false => format.copied().unwrap_or_default(),
                 },
                 fold_case: names.fold_case,
             }

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use super::Failure;
 use super::accept::{accept, listen};
 use super::core::{Cores, Id, Message};
-use super::succession::{One, may_share_data, successors};
+use super::succession::{One, leads_to, may_share_data, successors};
 use crate::config::Listener;
 use crate::decide::rules::Fenced;
 use crate::gate::{AnyGate, GateContext, Phase, SessionState, Siblings};
@@ -155,9 +155,27 @@ impl Listeners {
             });
             let overlapping: Vec<_> = overlapping.map(|(open, _)| &*open.gate).collect();
             let gate = retired.gate.upgrade()?;
-            Some(gate.end_outdated_sessions(latest.map(|latest| &*latest.gate), &overlapping))
+            let outdated = gate.end_outdated_sessions(latest.map(|latest| &*latest.gate), &overlapping);
+            let url = &retired.listener.upstream.url;
+            let moved = latest.filter(|latest| !leads_to(&latest.listener.upstream.url, url));
+            Some(outdated + moved.map_or(0, |latest| gate.end_stranded_sessions(&*latest.gate)))
         };
         self.retired.iter().filter_map(end).sum()
+    }
+
+    /// Gives a test for whether a write may be under way that the present rules would put under other fences.
+    pub fn overruled_work(&self) -> impl Fn() -> bool + Send + use<> {
+        let gates: Vec<_> = self
+            .retired
+            .iter()
+            .map(|retired| Weak::clone(&retired.gate))
+            .collect();
+        move || {
+            gates
+                .iter()
+                .filter_map(Weak::upgrade)
+                .any(|gate| gate.has_overruled_work())
+        }
     }
 
     /// Waits until the stores have no more work that earlier rules let pass and the present ones would fence. Gives a

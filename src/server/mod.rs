@@ -18,6 +18,7 @@ mod core;
 mod declaration;
 mod empty_start;
 mod files;
+mod formats;
 mod heap;
 mod kill_timer;
 mod listeners;

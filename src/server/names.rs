@@ -1,10 +1,11 @@
-//! The entries of the memo `names`: the rules under whose names gates have fenced. A gate that begins to serve takes
-//! them over as a reload does, so that neither a restart nor a take-over gives an old holder a resource without a mark.
+//! The entries of the memo `names`: the rules under whose names gates have fenced. A gate takes them over when it begins
+//! to serve, and when a reload changes its rules. So nothing gives an old holder a resource without a mark.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::declaration::{Description, locks_of};
+use super::formats::{OtherFormat, check_formats};
 use super::succession::One;
 use crate::decide::rules::{NamePattern, Renaming};
 use crate::gate::{Config, Settings};
@@ -65,6 +66,18 @@ impl<'c> Names<'c> {
             let mut stored = stored.iter().filter(|entry| self.is_successor(at, entry));
             stored.any(|entry| (&entry.description, &entry.locks) == (&own[0].description, &own[0].locks))
         })
+    }
+
+    /// Compares the formats of the present rules with those of these entries, of which the latest are last.
+    pub(super) fn check_formats(&self, stored: &[Entry]) -> Result<(), OtherFormat> {
+        let mut earlier: Vec<_> = stored.iter().rev().collect();
+        earlier.sort_by_key(|entry| entry.in_effect);
+        check_formats(
+            earlier
+                .into_iter()
+                .flat_map(|entry| entry.description.list.fences("")),
+            self.own.iter().flat_map(|own| own[0].description.list.fences("")),
+        )
     }
 
     /// Lets the listeners fence under the stored names too. Gives for each one the patterns of its added names.

@@ -7,10 +7,12 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::agreement::Occasion;
+use super::formats::OtherFormat;
 use super::names::{Entry, Names};
 use super::proof::Proof;
 use super::reload::warn_of_old_names;
 use super::rollout::{Agreed, Rollout};
+use super::succession::{inherit, renames_of};
 use crate::base::pause::Pause;
 use crate::gate::Config;
 use crate::marks::keeper::CurrentKeeper;
@@ -31,6 +33,18 @@ pub(super) struct Naming {
     saved: Vec<Entry>,
     /// If the last try to save has failed: whether it was to forget the old names.
     unsaved: Option<bool>,
+    has_served: bool,
+    /// For each listener of a reload, the patterns of the names that it has from the memo.
+    recalled: Vec<Vec<String>>,
+}
+
+/// Why a gate must not begin to serve.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum NotRecalled {
+    #[error(transparent)]
+    Memo(#[from] MemoError),
+    #[error(transparent)]
+    Format(#[from] OtherFormat),
 }
 
 impl Naming {
@@ -40,7 +54,7 @@ impl Naming {
         current_keeper: &Arc<CurrentKeeper>,
         proof: &Arc<Proof>,
         agent: Option<&Arc<Agent>>,
-    ) -> Result<Arc<Mutex<Naming>>, MemoError> {
+    ) -> Result<Arc<Mutex<Naming>>, NotRecalled> {
         let of_several = agent.filter(|_| config.are_all_active());
         let mut naming = Naming {
             rollout: of_several.map(|agent| Rollout::new(Arc::clone(agent), config, &effective.json)),
@@ -50,6 +64,8 @@ impl Naming {
             effective,
             saved: Vec::new(),
             unsaved: None,
+            has_served: false,
+            recalled: Vec::new(),
         };
         // A reload needs the descriptions of the rules that it replaces.
         naming.names();
@@ -60,8 +76,16 @@ impl Naming {
     }
 
     /// Takes over the stored names, and saves the own ones. The gate must not serve before this has succeeded.
-    pub(super) fn recall(&mut self) -> Result<(), MemoError> {
-        self.take_over(&self.current_keeper.memos().read(Memo::Names)?)?;
+    pub(super) fn recall(&mut self) -> Result<(), NotRecalled> {
+        let stored = self.current_keeper.memos().read(Memo::Names)?;
+        match self.names().check_formats(&stored) {
+            // An operator is changing the format at one gate after the other.
+            Err(other) if self.has_served => tracing::warn!("{other}"),
+            checked => checked?,
+        }
+        self.take_over(&stored)?;
+        self.note_new_names(&self.config);
+        self.has_served = true;
         self.declare(Occasion::Resume);
         if let Some(warning) = self.save(false) {
             tracing::warn!("{warning}");
@@ -73,17 +97,60 @@ impl Naming {
         Ok(())
     }
 
-    /// See [`Rollout::propose`].
+    /// Gives the rules of a reload the earlier names, and then does [`Rollout::propose`].
     pub(super) fn propose(
         &mut self,
         after: &Config,
         effective: &Effective,
         forget_old_names: bool,
     ) -> Result<Option<Agreed>, NotReloaded> {
-        let rollout = self.rollout.as_mut();
-        let agreed =
-            rollout.map(|rollout| rollout.propose((&self.config, after), &effective.json, forget_old_names));
-        agreed.transpose()
+        if !forget_old_names {
+            inherit(&after.listeners, &self.config.listeners);
+        }
+        let names = Names::of(after, &effective.json);
+        let stored = match forget_old_names {
+            true => Vec::new(),
+            false => self.stored_for(&names)?,
+        };
+        let mut ask_other_gates = || {
+            let rollout = self.rollout.as_mut();
+            rollout
+                .map(|rollout| rollout.propose(after, &effective.json, forget_old_names))
+                .transpose()
+        };
+        // As at a start, new rules must agree with the other gates by themselves.
+        let mut agreed = ask_other_gates()?;
+        self.recalled = names.take_over(&stored);
+        if self.recalled.iter().any(|patterns| !patterns.is_empty()) {
+            agreed = ask_other_gates()?;
+        }
+        self.note_new_names(after);
+        Ok(agreed)
+    }
+
+    /// The entries that a reload takes over. A gate that has not served yet gets them from [`Naming::recall`].
+    fn stored_for(&self, after: &Names<'_>) -> Result<Vec<Entry>, NotReloaded> {
+        let running = self.names().entries();
+        if !self.has_served || after.entries() == running {
+            return Ok(Vec::new());
+        }
+        // Without etcd, the gate goes by what it has read last. Its next tenure reads the memo again.
+        let memos = self.current_keeper.memos();
+        let stored: Vec<Entry> = memos.read(Memo::Names).or_else(|error| {
+            memos
+                .latest(Memo::Names)
+                .ok_or_else(|| NotReloaded(format!("the earlier names can't be read: {error}")))
+        })?;
+        let checked = after.check_formats(&[&stored[..], &running].concat());
+        checked.map_err(|other| NotReloaded(other.to_string()))?;
+        Ok(stored)
+    }
+
+    fn note_new_names(&self, config: &Config) {
+        let names = renames_of(&config.listeners)
+            .into_iter()
+            .map(|rename| rename.to.pattern);
+        self.current_keeper.get().doubts.set_new_names(names.collect());
     }
 
     /// The last step of a reload. It gives warnings.
@@ -96,6 +163,11 @@ impl Naming {
         (self.config, self.effective) = (Arc::clone(config), effective);
         let rollout = self.rollout.as_mut().zip(agreed);
         let mut warnings = rollout.map_or_else(Vec::new, |(rollout, agreed)| rollout.conclude(agreed));
+        if let Err(error) = self.proof.add_names(std::mem::take(&mut self.recalled)) {
+            warnings.push(format!(
+                "the earlier names can't be recorded: {error}; reload again"
+            ));
+        }
         if self.names().entries() != self.saved || forget_old_names {
             match self.current_keeper.get().is_owner() {
                 true => warnings.extend(self.save(forget_old_names)),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
+use super::formats::check_formats;
 use super::succession::{replaced_by, with_successors};
 use super::summary::summary;
 use crate::config::{Store, means_the_same};
@@ -82,6 +83,8 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         .into_iter()
         .chain(check_kinds(before, &Kinds::of(after.fences())).err());
     lines.extend(refused.map(|why| format!("a reload is refused: {why}")));
+    let other_format = check_formats(before.fences(), after.fences()).err();
+    lines.extend(other_format.map(|why| format!("a plain reload is refused, and so is a restart: {why}")));
     lines.extend(warnings(before, after));
     for (one, successor) in with_successors(&after.listeners, &before.listeners) {
         let replaced = successor.replaced;
@@ -113,8 +116,8 @@ pub fn warnings(before: &Config, after: &Config) -> Vec<String> {
     });
     let left_behind = left_behind.map(|old| {
         format!(
-            "listener {}: sessions that are open to {} keep the earlier rules, unless they could write past a rule that \
-             enforces; then they are ended",
+            "listener {}: sessions that are open to {} keep the earlier rules. They are ended if they could write past the \
+             new settings, or if the listener has another server now",
             old.name, old.upstream
         )
     });
@@ -215,6 +218,11 @@ pub fn grow_settle_after(
         ))),
     }
 }
+
+/// How long a reload waits for stale writes under the old names of resources.
+pub const OLD_WRITES_MAX: Duration = Duration::from_secs(10);
+pub const OLD_WRITES: &str = "writes under the old name of a resource have not settled, and can land after a write with \
+    a higher token under its new name. `fencegate fences list` shows them; let the holder wait until they are gone";
 
 /// Logs what a new configuration has changed.
 pub fn log(reloaded: &Reloaded) {

@@ -12,7 +12,6 @@ use serde_json::Value;
 
 use super::agreement::{Occasion, Proposal, UNKNOWN};
 use super::declaration::{Declaration, digest_of};
-use super::succession::inherit;
 use crate::gate::Config;
 use crate::marks::ledger::etcd::{Agent, MemberState, Objection};
 use crate::server::admin::NotReloaded;
@@ -73,16 +72,13 @@ impl Rollout {
     /// The first step of a reload. It waits for etcd, unless the names and the kinds of tokens stay as they are.
     pub(super) fn propose(
         &mut self,
-        (before, after): (&Config, &Config),
+        after: &Config,
         shown: &Value,
         forget_old_names: bool,
     ) -> Result<Agreed, NotReloaded> {
         let occasion = match forget_old_names {
             true => Occasion::ForgetOldNames,
-            false => {
-                inherit(&after.listeners, &before.listeners);
-                Occasion::Reload
-            }
+            false => Occasion::Reload,
         };
         let next = Declaration::of(after, shown);
         if self.is_declared && next.states == self.running.states {

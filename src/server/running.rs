@@ -22,13 +22,14 @@ use super::roles::Roles;
 use super::signals::{Intent, Signals};
 use super::stop::Stop;
 use super::store::{Closer, Opened, without_memos};
+use super::succession::new_renames;
 use super::systemd::Systemd;
 use super::tenure::Tenures;
 use super::{Failure, OnPause, Source, end_hold, heap, probe};
 use crate::decide::rules::Forgetting;
 use crate::gate::Config;
 use crate::gate::upstream::limit_connections;
-use crate::marks::keeper::CurrentKeeper;
+use crate::marks::keeper::{CurrentKeeper, Linking};
 use crate::marks::ledger::SettleAfter;
 use crate::marks::watcher::Watcher;
 use crate::net::limit_splice_pipes;
@@ -123,6 +124,7 @@ impl Running {
         current_keeper.forget_by(Forgetting::of(config.fences()));
         metrics.limit_raises(config.log.max_raises_per_second);
         let effective = Arc::new(ArcSwap::from_pointee(Effective::of(&config)));
+        config.set_session_keys(&effective.load().json);
         let config = Arc::new(config);
         let naming = Naming::start(
             (&config, effective.load_full()),
@@ -280,6 +282,7 @@ impl Running {
         let changed = reload::changed(&self.config.shown, &config.shown);
         reload::check_fixed(&changed, &config.store)?;
         let effective = Effective::of(&config);
+        config.set_session_keys(&effective.json);
         reload::check_kinds(&self.config, &effective.kinds)?;
         // Before the lock is taken, because a source can be slow.
         runtime.block_on(self.roles.prepare(&config))?;
@@ -304,6 +307,8 @@ impl Running {
         let fresh = fresh.map_err(|failure| NotReloaded(failure.to_string()))?;
         // The last step that can fail, because from now on other gates count with the new rules.
         let agreed = naming.propose(&config, &effective, forget_old_names)?;
+        let renames = new_renames(&config.listeners, &self.config.listeners);
+        let linking = Linking::begin(self.current_keeper.get(), renames);
         let old_names = self.listeners.replace(
             &config.listeners,
             fresh,
@@ -332,6 +337,9 @@ impl Running {
             // A core answers after it has taken its new gates. A core that hangs must not hang this thread too.
             let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
         });
+        if !linking.link(self.listeners.overruled_work(), reload::OLD_WRITES_MAX) {
+            warnings.push(reload::OLD_WRITES.to_owned());
+        }
         warnings.extend(runtime.block_on(self.listeners.wait_for_loose_sessions(Duration::from_secs(2))));
         warnings.extend(naming.conclude(
             (&self.config, self.effective.load_full()),

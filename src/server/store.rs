@@ -16,7 +16,7 @@ use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
 use crate::marks::ledger::etcd::{Agent, Event, Health, Login, Settings};
 use crate::marks::ledger::file::FileLedger;
 use crate::marks::ledger::memory::MemoryLedger;
-use crate::marks::ledger::{Found, FoundId, Ledger, MarksId, MemoError, Memos, SettleAfter};
+use crate::marks::ledger::{Found, FoundId, Ledger, MarksId, Memos, SettleAfter};
 use crate::observe::events::Role;
 use crate::observe::{Metrics, Progress, instance, record};
 
@@ -162,8 +162,8 @@ pub(crate) fn check_folder(config: &Config) -> Result<(), Failure> {
     checked.map_err(|wrong| Failure::OtherKinds(format!("{}: {wrong}", folder.display())))
 }
 
-/// A gate that can't read its memos doesn't serve (S14).
-pub(super) fn without_memos(error: &MemoError) -> Failure {
+/// A gate that can't read its memos, or whose rules don't fit them, doesn't serve (S14).
+pub(super) fn without_memos(error: &impl std::error::Error) -> Failure {
     Failure::OtherKinds(error.to_string())
 }
 

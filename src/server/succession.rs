@@ -1,9 +1,11 @@
 //! Which listeners of a new configuration take the place of the old ones, and get their clients.
 
 use std::cell::LazyCell;
+use std::collections::HashSet;
+use std::net::ToSocketAddrs;
 
-use crate::config::{Configured, Listener, Target};
-use crate::decide::rules::{FenceIndex, Fenced};
+use crate::config::{Configured, Listener, Target, Url};
+use crate::decide::rules::{FenceIndex, Fenced, Rename};
 use crate::gate::Settings;
 
 /// A listener of a configuration.
@@ -68,6 +70,42 @@ pub fn inherit(all: &[One], before: &[One]) {
         let earlier: Vec<_> = predecessors.iter().map(|at| &*before[*at].settings).collect();
         one.settings.inherit(&earlier);
     }
+}
+
+/// The renames that are not finished.
+pub fn renames_of(all: &[One]) -> Vec<Rename> {
+    all.iter()
+        .flat_map(|one| one.settings.renamed_fences(None))
+        .collect()
+}
+
+/// The renames that a reload from `before` brings, whether it keeps the old names or not.
+pub fn new_renames(all: &[One], before: &[One]) -> Vec<Rename> {
+    let mut renames = Vec::new();
+    for (one, Successor { predecessors, .. }) in with_successors(all, before) {
+        let earlier = predecessors.iter().map(|at| &*before[*at].settings);
+        for earlier in earlier.filter(|earlier| one.settings.renames(*earlier)) {
+            renames.extend(one.settings.renamed_fences(Some(earlier)));
+        }
+    }
+    let known: HashSet<_> = renames_of(before).into_iter().chain(renames.clone()).collect();
+    renames.extend(
+        renames_of(all)
+            .into_iter()
+            .filter(|rename| !known.contains(rename)),
+    );
+    renames
+}
+
+/// Whether `new` still leads to the servers of `old`, perhaps by another name. It may wait for DNS.
+pub fn leads_to(new: &Url, old: &Url) -> bool {
+    let addresses = |url: &Url| -> HashSet<_> {
+        match &url.target {
+            Target::Tcp { port: 0, .. } | Target::Unix { .. } => HashSet::new(),
+            Target::Tcp { host, port } => (&**host, *port).to_socket_addrs().into_iter().flatten().collect(),
+        }
+    };
+    new.includes(old) || !addresses(new).is_disjoint(&addresses(old))
 }
 
 /// Whether the rules of `new` may guard data that the clients of `old` can write. `fences` are those of `old`.

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::core::{Cores, Message};
 use super::kill_timer::KillTimer;
-use super::naming::{Naming, aside, etcd_retry};
+use super::naming::{Naming, NotRecalled, aside, etcd_retry};
 use super::proof::Proof;
 use super::store::{hold_of, without_memos};
 use super::{Failure, OnPause, empty_start, end_hold};
@@ -105,15 +105,18 @@ impl Tenures {
     }
 
     /// Takes over the names that other gates have used. `None` if the tenure ends before etcd answers.
-    async fn recall_names(&self, ledger: &EtcdLedger) -> Result<Option<OwnedMutexGuard<Naming>>, MemoError> {
+    async fn recall_names(
+        &self,
+        ledger: &EtcdLedger,
+    ) -> Result<Option<OwnedMutexGuard<Naming>>, NotRecalled> {
         let mut retry = etcd_retry();
         while ledger.over().is_none() {
             match aside(Arc::clone(&self.naming).lock_owned().await, Naming::recall).await {
                 (naming, Ok(())) => return Ok(Some(naming)),
-                (_, Err(MemoError::Unavailable(why))) => {
+                (_, Err(NotRecalled::Memo(MemoError::Unavailable(why)))) => {
                     tracing::debug!(why, "the earlier names can't be read yet")
                 }
-                (_, Err(unreadable)) => return Err(unreadable),
+                (_, Err(lasting)) => return Err(lasting),
             }
             tokio::time::sleep(retry.next()).await;
         }

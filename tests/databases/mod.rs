@@ -38,6 +38,7 @@ mod programs;
 mod proof;
 mod random_holders;
 mod refused_statements;
+mod reloads;
 mod round_trips;
 mod rules;
 mod set_mysql;

@@ -17,6 +17,8 @@ mod leases;
 mod limits;
 mod lock_names;
 mod long_requests;
+pub mod merges;
+mod new_settings;
 mod one_reading;
 mod open_sessions;
 mod policy;

@@ -9,6 +9,7 @@ use crate::harness::gate::sessions::{self, BY_TLV, Backend, End, Manners};
 use crate::harness::gate::{Conn, Front, Gate, Setup, Stub, program, put, rule_with};
 use crate::harness::ports::free_port;
 use crate::harness::redis::{self, Client, says};
+use crate::http::merges::raise_waits;
 use crate::http::reload::{change, reload_ok};
 
 fn echo_behind(line: &str) -> (Backend, Gate) {
@@ -342,4 +343,22 @@ fn old_names_survive_when_listeners_are_merged_or_a_rule_moves() {
         gate.send(put("/a/k", 34)).is_ok();
         gate.send(put("/b/k", 44)).is_ok();
     }
+}
+
+#[test]
+fn a_listener_that_comes_back_has_its_old_names_and_their_doubts() {
+    let (stub, other) = (Stub::start(), Stub::start());
+    let gate = Setup::default().start(other.port);
+    let url = format!("http://127.0.0.1:{}", stub.port);
+    let (port, text) = add_listener(&gate, "http", &url, &http_rule("b", "old", ""));
+    put("/b/k", 34)
+        .field("x-stub-drop", "never")
+        .send(port)
+        .is(502, "upstream-failed");
+    change(&gate, &text, "");
+    reload_ok(&gate);
+    let (port, _) = add_listener(&gate, "http", &url, &http_rule("b", "new", ""));
+    put("/b/k", 33).send(port).is(412, "stale-token");
+    put("/b/k", 34).send(port).is_ok();
+    raise_waits(&gate, "new", 35);
 }

@@ -274,3 +274,42 @@ fn a_new_listener_gets_the_old_names_of_a_removed_one_with_the_same_backend() {
     reload_ok(&gate);
     put("/b/k", 33).send(port).is(412, "stale-token");
 }
+
+#[test]
+fn integers_become_hex_only_when_an_operator_says_that_their_holders_are_gone() {
+    let (_stub, mut gate) = start_with(Setup::default());
+    let hex = RULE.replace("Fencing-Token", "Fencing-Token, format: hex");
+    gate.send(put("/b/k", 34)).is_ok();
+    gate.setup.rules.clone_from(&hex);
+    redis::says(
+        &printed(&gate.try_reload(&[])),
+        &["has had integer tokens", "--forget-old-names"],
+    );
+    gate.send(put("/b/k", 33)).is(412, "stale-token");
+    gate.stop();
+    assert!(!gate.try_start());
+    redis::says(&gate.log(), &["has had integer tokens"]);
+
+    gate.setup.rules = RULE.into();
+    gate.start();
+    gate.setup.rules = hex;
+    assert!(gate.try_reload(&["--forget-old-names"]).status.success());
+    gate.stop();
+    gate.start();
+    gate.send(put("/b/k", 21)).is(412, "stale-token");
+    gate.send(put("/b/k", 22)).is_ok();
+}
+
+#[test]
+fn an_old_name_keeps_its_format() {
+    let rule = |resource, format| {
+        format!(
+            "\n      - {{ name: all, match: {{}}, resource: {resource}, token: {{ connection: true, format: {format} }} }}\n"
+        )
+    };
+    let (_server, mut gate) = redis::start_with(redis::setup(&rule("old", "integer")));
+    gate.raise("old", 34);
+    gate.setup.rules = rule("new", "hex");
+    gate.reload();
+    redis::says(&redis::Client::holder(&gate, 33).ask("SET a 1"), &["stale token"]);
+}

@@ -414,3 +414,15 @@ fn a_rolling_restart_behind_haproxy_fails_no_request() {
         sent.map(AtomicU64::into_inner).iter().sum::<u64>()
     );
 }
+
+#[test]
+fn a_gate_that_reads_hex_does_not_serve_beside_one_that_reads_integers() {
+    let stage = Stage::new();
+    let (first, mut second) = (stage.ready(RULE), stage.ready(RULE));
+    first.send(put("/b/k", 34)).is_ok();
+    second.stop();
+    second.setup.rules = RULE.replace("Fencing-Token", "Fencing-Token, format: hex");
+    second.try_start();
+    second.wait_for_log("has had integer tokens");
+    first.send(put("/b/k", 33)).is(412, "stale-token");
+}

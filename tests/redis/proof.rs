@@ -13,6 +13,7 @@ use std::thread;
 use crate::harness::backends::free_port;
 use crate::harness::gate::{Gate, Setup};
 use crate::harness::redis::{Client, RULES, Server, newer_server, says, setup, until, waiting};
+use crate::http::merges::raise_waits;
 
 /// A proxy that keeps a write with the word `LATE`, and breaks only the gate's side of that connection.
 struct Trap {
@@ -110,6 +111,21 @@ fn assert_waits(gate: &Gate, mut new: Client) {
     new.send("SET orders:1 new");
     until(|| waiting(gate) == 1);
     assert_eq!(findings(gate, "gone"), 0.0);
+}
+
+#[test]
+fn a_write_that_was_lost_without_proof_settles_only_by_time() {
+    let server = Server::start();
+    let trap = Trap::before(&server);
+    let mut gate = patient().start(trap.port);
+    let mut old = Client::holder(&gate, 1);
+    assert_eq!(old.ask("SET orders:1 a"), "+OK");
+    gate.setup = patient().upstream("proof: false");
+    gate.reload();
+    lose_a_write(old);
+    gate.setup = patient();
+    gate.reload();
+    raise_waits(&gate, "orders/1", 2);
 }
 
 #[test]

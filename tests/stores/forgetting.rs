@@ -148,10 +148,12 @@ fn a_floor_outlives_a_crash_its_key_and_its_rule_and_changes_the_format() {
             (&found["format"], &found["mark_count"]),
             (&json!(format), &json!(0))
         );
-        gate.setup.rules = "\n      - { name: other, match: { path: /x }, resource: bucket/a, token: { header: Fencing-Token, format: hex } }\
+        gate.setup.rules = "\n      - { name: other, match: { path: /x }, resource: bucket/a, token: { header: Fencing-Token, format: integer } }\
             \n      - { name: pairs, match: { path: /y }, resource: bucket/b, token: { header: Fencing-Token, format: pair } }\n".into();
         gate.start();
         wait_until_active(&gate);
+        gate.setup.rules = gate.setup.rules.replace("integer", "hex");
+        assert!(gate.try_reload(&["--forget-old-names"]).status.success());
         gate.send(put("/x", 21)).is(412, "stale-token");
         gate.send(put("/x", 22)).is_ok();
         gate.send(ask("PUT", "/y").token("0.1")).is_ok();

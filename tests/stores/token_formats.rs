@@ -61,14 +61,9 @@ fn a_start_with_tokens_of_another_kind_than_the_marks_is_refused() {
 }
 
 #[test]
-fn integers_may_become_hex_and_new_names_may_have_any_kind() {
+fn new_names_may_have_any_kind() {
     let (_backend, mut gate) = stopped_gate("integer", "42");
-    replace_in_config(&gate, "format: integer", "format: hex");
-    gate.start_again();
-    assert_eq!(gate.put("/a", "29").status, 412, "hex 29 is 41");
-    assert_eq!(gate.put("/a", "2a").status, 200);
-    assert!(gate.end(libc::SIGTERM).success());
-    replace_in_config(&gate, "format: hex", "format: pair");
+    replace_in_config(&gate, "format: integer", "format: pair");
     replace_in_config(&gate, "resource: \"object/{key}\"", "resource: \"pairs/{key}\"");
     gate.start_again();
     assert_eq!(gate.put("/a", "1.1").status, 200);

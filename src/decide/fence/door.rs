@@ -274,6 +274,13 @@ impl Door {
         self.word.store(next | BARE, Ordering::Release);
     }
 
+    /// Cuts the requests that were admitted so far, and keeps the mark. The caller must hold the core's lock.
+    pub(crate) fn interrupt(&self) {
+        let next =
+            |word: u64| Some(word & !GENERATION_MASK | word.wrapping_add(GENERATION) & GENERATION_MASK);
+        let _never_fails = self.word.fetch_update(Ordering::AcqRel, Ordering::Acquire, next);
+    }
+
     /// Stops all further commits. The caller must hold the core's lock.
     pub(super) fn shut(&self) {
         self.word.fetch_or(SHUT, Ordering::AcqRel);

@@ -23,6 +23,7 @@ mod named;
 mod overlap;
 mod pieces;
 pub mod redis;
+mod rename;
 mod scope;
 mod scratch;
 mod sent;
@@ -58,6 +59,7 @@ pub(crate) use self::name_pattern::NamePattern;
 pub(crate) use self::named::{BY_LOCK, FieldValue, LIST_BYTES_MAX, LOCKS_MAX, Locks, changes_locks};
 pub use self::overlap::Renaming;
 pub(crate) use self::overlap::{covered, earlier_overlaps};
+pub(crate) use self::rename::Rename;
 pub use self::scope::Scope;
 pub use self::scratch::{Claim, Scratch, Unfit};
 pub use self::sent::{Sent, TokenPattern};
@@ -152,6 +154,12 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
 
     /// Two rules with an equal naming give a request the same resources.
     fn naming(&self) -> impl PartialEq;
+
+    /// Whether each placeholder in a resource's name stands for the same part of a request in both rules.
+    #[doc(hidden)]
+    fn captures_like(&self, _other: &Self) -> bool {
+        false
+    }
 }
 
 /// The rules of one listener, of any protocol.
@@ -169,6 +177,12 @@ pub trait Rules: Sized {
 
     /// What these rules do with the requests that the rules `before` fenced.
     fn renaming(&self, before: &Self) -> Renaming;
+
+    /// Which fences may get the requests of which fences of `before`, under other names.
+    #[doc(hidden)]
+    fn renamed_fences(&self, _before: &Self) -> Vec<Rename> {
+        Vec::new()
+    }
 
     /// Whether these rules could stop a write that the rules `before` let through.
     fn is_stricter_than(&self, _before: &Self) -> bool {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::{Fenced, Shape, ShapePart};
 
 /// A set of resource names.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct NamePattern {
     text: Arc<str>,
     /// No two texts and no two stars stand side by side.

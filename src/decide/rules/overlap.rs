@@ -1,10 +1,11 @@
 //! Compares rules with each other: which rule covers another, which rules of one list could get the requests of a
 //! rule of another list, and whether one list stops a write that the other lets through.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use super::index::{Demands, Index};
-use super::{Action, AnyRule, Mode, Policy};
+use super::{Action, AnyRule, Mode, Policy, Rename};
 
 /// What a list of rules does with the requests of an earlier list.
 #[derive(Clone, Copy, Debug)]
@@ -71,13 +72,33 @@ pub(crate) fn earlier_overlaps<R: AnyRule>(rules: &[R], most: usize) -> impl Ite
 
 /// Compares two lists. Each comes with its policy for writes that no rule takes.
 pub(super) fn compare<R: AnyRule>(after: (&[R], Policy), before: (&[R], Policy)) -> Comparison {
-    let (new, old) = (Indexed::new(after.0), Indexed::new(before.0));
-    let covers = (new.covers_in(&old), old.covers_in(&new));
-    let [new, old] = [(new, covers.0), (old, covers.1)].map(|(list, covers)| Side::new(list, covers));
+    let [new, old] = sides(after.0, before.0);
     Comparison {
         renaming: renaming(&new, &old),
         is_stricter: is_stricter((&new, after.1), (&old, before.1)),
     }
+}
+
+/// See [`super::Rules::renamed_fences`].
+pub(super) fn renamed_fences<R: AnyRule>(after: &[R], before: &[R]) -> Vec<Rename> {
+    let [after, before] = sides(after, before);
+    let renames = RefCell::new(Vec::new());
+    for (at, old) in before.rules().filter(|(_, old)| old.enforces()) {
+        before.shares_with(at, &after, |new| {
+            if new.enforces() && new.naming() != old.naming() {
+                renames.borrow_mut().extend(Rename::between(old, new));
+            }
+            // The search goes on through all rules.
+            false
+        });
+    }
+    renames.into_inner()
+}
+
+fn sides<'r, R: AnyRule>(after: &'r [R], before: &'r [R]) -> [Side<'r, R>; 2] {
+    let (new, old) = (Indexed::new(after), Indexed::new(before));
+    let covers = (new.covers_in(&old), old.covers_in(&new));
+    [(new, covers.0), (old, covers.1)].map(|(list, covers)| Side::new(list, covers))
 }
 
 /// Compares each rule of `before` that enforces with every rule of `after` that could get one of its requests.

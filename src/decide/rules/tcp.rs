@@ -13,8 +13,8 @@ use super::sent::Found;
 use super::sent::Sent;
 use super::verdict::{Claims, Extracted, Fault, FormerClaim};
 use super::{
-    AnyRule, Fenced, Former, Locks, Miss, Policy, Renaming, RuleTerms, Rules, Sender, Shape, ShapePart,
-    changes_locks, overlap,
+    AnyRule, Fenced, Former, Locks, Miss, Policy, Rename, Renaming, RuleTerms, Rules, Sender, Shape,
+    ShapePart, changes_locks, overlap,
 };
 use crate::base::{Labels, Reason, TokenFormat};
 
@@ -89,6 +89,10 @@ impl AnyRule for TcpRule {
         true
     }
 
+    fn captures_like(&self, _other: &Self) -> bool {
+        true
+    }
+
     fn naming(&self) -> impl PartialEq {
         self.fences
             .iter()
@@ -112,6 +116,10 @@ impl Rules for TcpRule {
 
     fn renaming(&self, before: &Self) -> Renaming {
         compare(self, before).renaming
+    }
+
+    fn renamed_fences(&self, before: &Self) -> Vec<Rename> {
+        overlap::renamed_fences(slice::from_ref(self), slice::from_ref(before))
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {

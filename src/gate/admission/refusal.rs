@@ -128,7 +128,7 @@ impl Refusal {
             Cut::Fenced { index } => Refusal::missing(asks, index),
             Cut::Reset => Refusal::new(
                 Reason::Draining,
-                "an operator is resetting the mark of this resource",
+                "an operator is resetting the mark of this resource, or has renamed it",
             ),
             Cut::NotOwner => Refusal::not_owner(keeper),
         }

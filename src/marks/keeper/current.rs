@@ -82,6 +82,10 @@ impl CurrentKeeper {
     pub fn replace(&self, keeper: Arc<Keeper>) {
         keeper.issuers.set(self.get().issuers.get());
         keeper.cases().set_provers(self.get().cases().provers());
+        keeper
+            .doubts
+            .new_names
+            .store(self.get().doubts.new_names.load_full());
         let rules = self.forgetting.lock();
         keeper.sweeper.forget_by(&keeper, &rules);
         self.keeper.swap(for_each_thread(&keeper)).mine().0.retire();

@@ -139,13 +139,21 @@ impl Keeper {
         match active.core.step() {
             Step::Open => Moment::default(),
             Step::Draining | Step::Committing(_) | Step::Unstored { .. } => {
-                self.hold_of_change(fence, &active.named())
+                let token = active.core.highest().filter(|_| !active.core.is_resetting());
+                self.hold_for(fence, &active.named(), token)
             }
         }
     }
 
-    /// The same for a change that may begin now.
+    /// The same for a change that may begin now. If a rename holds it, its token counts from the next look on.
     pub(super) fn hold_of_change(&self, fence: &Fence<'_>, name: &str) -> Moment {
+        self.hold_for(fence, name, None)
+    }
+
+    fn hold_for(&self, fence: &Fence<'_>, name: &str, token: Option<Token>) -> Moment {
+        if self.renames.holds(name, token) {
+            return Moment::NEVER;
+        }
         match self.doubts.wait_of_change(fence.key(), name) {
             Wait::Over | Wait::Unchecked => Moment::default(),
             Wait::Until(until) => self.clock.moment(until),
@@ -226,7 +234,7 @@ impl Keeper {
         for waker in deferred.wake {
             waker.wake();
         }
-        // Only a finding ends a wait without a time.
+        // Only a finding or the end of a link ends a wait without a time.
         if let Some(at) = deferred.timer.filter(|at| *at != Moment::NEVER) {
             self.timer.at(at, fence.key());
         }

@@ -13,13 +13,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwapOption;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 
 use self::interrupted::Interrupted;
 use super::in_use::InUse;
 use crate::decide::fence::Key;
 use crate::decide::proof::{Case, CaseRegistry, Finding, UncleanRun, Wait};
+use crate::decide::rules::NamePattern;
 use crate::marks::ledger::{Ledger, Presence};
 
 /// Says how long a change of a mark has to wait. It never locks or changes a fence.
@@ -31,6 +32,8 @@ pub(crate) struct Doubts {
     /// unclean run, a raise needs no lock here.
     has_lost: AtomicBool,
     unclean_run: ArcSwapOption<UncleanRun>,
+    /// The names that a rename has brought. The run before may have written these resources under any name.
+    pub(super) new_names: ArcSwap<Vec<NamePattern>>,
     pub(super) cases: CaseRegistry,
     pub(super) interrupted: Interrupted,
     pub(super) next_session: AtomicU64,
@@ -85,6 +88,7 @@ impl Doubts {
             lists: Mutex::default(),
             has_lost: AtomicBool::new(false),
             unclean_run: ArcSwapOption::new(unclean_run.map(Arc::new)),
+            new_names: ArcSwap::default(),
             cases,
             interrupted: Interrupted::default(),
             next_session: AtomicU64::new(0),
@@ -124,11 +128,27 @@ impl Doubts {
         // Before the findings are read, so that no later one is missed.
         lists.held.insert(key);
         let now = Instant::now();
-        let for_run = unclean_run
-            .as_ref()
-            .map_or(Wait::Over, |run| run.wait(Some(resource), &self.cases, now));
+        let for_run = unclean_run.as_ref().map_or(Wait::Over, |run| {
+            run.wait(self.name_before(resource), &self.cases, now)
+        });
         let for_sessions = lists.lost_at(key).map(|lost| lost.case.wait(&self.cases, now));
         for_sessions.fold(for_run, Wait::max)
+    }
+
+    /// Replaces the new names. The earlier ones stay while the run before counts.
+    pub(crate) fn set_new_names(&self, mut names: Vec<NamePattern>) {
+        if self.unclean_run.load().is_some() {
+            names.extend(self.new_names.load().iter().cloned());
+        }
+        names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
+        names.dedup();
+        self.new_names.store(Arc::new(names));
+    }
+
+    /// The resource's name in the run before, if that is known.
+    fn name_before<'r>(&self, resource: &'r str) -> Option<&'r str> {
+        let is_new = self.new_names.load().iter().any(|names| names.fits(resource));
+        (!is_new).then_some(resource)
     }
 
     /// Whether a lost session keeps the resource from settling, whatever the time is.
@@ -319,9 +339,9 @@ impl Doubts {
 
     fn why_unclean_run(&self, resource: &str, now: Instant) -> Option<String> {
         let unclean_run = self.unclean_run.load_full()?;
-        let why = unclean_run.why(Some(resource), &self.cases, now);
+        let why = unclean_run.why(self.name_before(resource), &self.cases, now);
         let why = why.unwrap_or_else(|| "its writes may still take effect".to_owned());
-        let waits = unclean_run.wait(Some(resource), &self.cases, now) > Wait::Unchecked;
+        let waits = unclean_run.wait(self.name_before(resource), &self.cases, now) > Wait::Unchecked;
         waits.then(|| format!("the run before has not stopped cleanly, and {why}"))
     }
 }

@@ -62,7 +62,7 @@ pub enum Cut {
         /// Which of the asks.
         index: usize,
     },
-    /// An operator's reset is under way, or the mark was forgotten since the admission.
+    /// An operator's reset is under way, or the mark was forgotten or the resource renamed since the admission.
     Reset,
     /// This instance does not own the fences any more.
     NotOwner,
@@ -326,6 +326,7 @@ impl<'k> Flight<'k> {
             && std::mem::take(&mut self.committed)
         {
             let until = self.leave_doubt(keeper, Some(lost));
+            session.lasts_at_least(Duration::from_nanos(self.settle_after));
             session.has_lost(
                 keeper,
                 self.fence_refs.iter().map(|fence_ref| fence_ref.fence.key()),

@@ -193,7 +193,9 @@ impl Keeper {
         let (keeper, name) = (Arc::clone(self), Arc::clone(&request.name));
         match self.ledger.footprint().presence {
             Presence::Shared(crew) => {
-                request.offer.take_if(|_| self.doubts.is_held(request.key));
+                request.offer.take_if(|(offer, ..)| {
+                    self.doubts.is_held(request.key) || self.renames.holds(&name, Some(offer.level.token))
+                });
                 let offer = request.offer.as_ref().map(|(offer, ..)| *offer);
                 let purpose = offer.map_or(request.purpose, Purpose::from);
                 let told = move |answer: Result<_, _>| keeper.joined(request, answer.map(Some));

@@ -29,6 +29,7 @@ mod quick;
 mod raises;
 mod reading;
 mod recent;
+mod renames;
 mod retirement;
 mod session_watch;
 mod sessions;
@@ -65,6 +66,8 @@ use self::ownership::Ownership;
 pub(crate) use self::raises::Access;
 use self::raises::RaiseLog;
 use self::recent::Recent;
+pub(crate) use self::renames::Linking;
+use self::renames::RenameHolds;
 pub use self::session_watch::SessionWatch;
 pub(crate) use self::sessions::{Recorded, Recording};
 use self::sweeper::Sweeper;
@@ -99,6 +102,7 @@ pub struct Keeper {
     /// The highest tokens that rules in observe mode have seen.
     observed: Mutex<Recent<Token>>,
     raises: RaiseLog,
+    renames: RenameHolds,
     issuers: CurrentIssuers,
     timer: Timer,
     unstored: UnstoredRaises,
@@ -129,6 +133,7 @@ impl Keeper {
             floor_writer: FloorWriter::new(Arc::clone(&ledger), Arc::clone(&metrics)),
             ownership: Ownership::new(&ledger),
             raises: RaiseLog::new(Arc::clone(&metrics)),
+            renames: RenameHolds::default(),
             sweeper: Arc::default(),
             token_order: TokenOrder::default(),
             in_use,

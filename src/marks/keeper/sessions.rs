@@ -183,6 +183,11 @@ impl Recorded {
         }
     }
 
+    /// A reload may have raised `settle_after` since the record was made.
+    pub(super) fn lasts_at_least(&mut self, settle_after: Duration) {
+        self.settle_after = self.settle_after.max(settle_after);
+    }
+
     pub(super) fn has_lost(
         &mut self,
         keeper: &Arc<Keeper>,

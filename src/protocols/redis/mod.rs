@@ -135,6 +135,7 @@ impl Protocol for Redis {
                 .upstream
                 .takes_sessions_of(&gate.listener.upstream);
             if !serving.gate.settings.keeps_login_of(&gate.settings)
+                || !serving.gate.takes_session_of(gate, peer.ip)
                 || serving.gate.listener.access.checks_logins() && !keeps_server
             {
                 session.end();

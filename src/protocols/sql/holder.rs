@@ -3,6 +3,7 @@
 mod admit;
 mod outage;
 mod record;
+mod reload;
 mod report;
 mod scope;
 mod uncompared;
@@ -17,6 +18,7 @@ use tokio::time::{Instant, timeout_at};
 pub(super) use self::outage::Keepers;
 use self::record::FirstRecord;
 pub(super) use self::record::Record;
+use self::reload::Earlier;
 use super::identity::{ProofState, Remote};
 use super::link::{ClientLink, End, read_server};
 use super::{Database, Dialect, Settings};
@@ -24,13 +26,13 @@ use crate::base::{Buf, ClientCert, Reason};
 use crate::decide::fence::Claim;
 use crate::decide::rules::database::{DatabaseRule, Label, Login};
 use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
-use crate::decide::rules::{FieldValue, Missing, Rules, Scope, Sender};
+use crate::decide::rules::{FieldValue, Missing, Scope, Sender};
 use crate::gate::admission::{self, Refusal, ask, asks_of};
 use crate::gate::upstream::{Conn, Use};
 use crate::gate::{
-    CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, Protocol, TrackedSession, read_proxy_header,
+    CurrentGate, Gate, GateOnCore, OUTDATED, OpenSession, Origin, TrackedSession, read_proxy_header,
 };
-use crate::marks::keeper::{Busy, Cut, Flight, Keeper, SessionWatch, Work};
+use crate::marks::keeper::{Busy, Cut, Keeper, SessionWatch, Work};
 use crate::net::Stream;
 use crate::observe::Decisions;
 use crate::observe::events;
@@ -48,8 +50,11 @@ pub struct Holder<'k, D: Dialect> {
     serving: Arc<GateOnCore<Database<D>>>,
     /// Tells that a reload ends the session.
     open: OpenSession<Settings<D::Options>>,
-    /// The session keeps this while the server runs a statement that earlier rules didn't fence.
-    loose_before: Option<Box<Earlier<D>>>,
+    /// The session keeps this while the server runs a statement that only earlier rules have admitted.
+    earlier: Option<Box<Earlier<D>>>,
+    /// A reload has brought settings under which the login would have been another one.
+    must_log_in_again: bool,
+    has_followed_reload: bool,
     /// The first of `keepers`.
     keeper: &'k Arc<Keeper>,
     keepers: &'k Keepers,
@@ -73,14 +78,6 @@ pub struct Holder<'k, D: Dialect> {
     first_record: FirstRecord,
 }
 
-/// A session's entry in the list of an earlier gate. A reload waits until the entry is dropped.
-#[derive(Debug)]
-struct Earlier<D: Dialect> {
-    _open: OpenSession<Settings<D::Options>>,
-    /// A reload finds only the gates that are still in use.
-    _serving: Arc<GateOnCore<Database<D>>>,
-}
-
 impl<'k, D: Dialect> Holder<'k, D> {
     pub(super) fn new(
         current_gate: CurrentGate<Database<D>>,
@@ -88,6 +85,8 @@ impl<'k, D: Dialect> Holder<'k, D> {
         peer: SocketAddr,
     ) -> Self {
         let serving = current_gate.get();
+        let open = serving.gate.sessions.open(Origin::at(peer).peer());
+        open.set_current(true);
         let mut claims = Claims::default();
         let fault = Fault::Unreadable(Reason::BadRequest, "the client has not logged in");
         claims.object(Objection::new(fault, None));
@@ -96,9 +95,11 @@ impl<'k, D: Dialect> Holder<'k, D> {
             proof_state: ProofState::default(),
             remote: Remote::default(),
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
-            open: serving.gate.sessions.open(),
+            open,
             tracked: serving.gate.phase.sessions.track(&serving.gate.listener),
-            loose_before: None,
+            earlier: None,
+            must_log_in_again: false,
+            has_followed_reload: false,
             current_gate,
             serving,
             keeper: &keepers.first,
@@ -305,62 +306,6 @@ impl<'k, D: Dialect> Holder<'k, D> {
             .rules
             .extract(login, &self.sender(), &mut claims);
         claims
-    }
-
-    /// The listener's gate of this moment.
-    pub(super) fn latest_gate(&self) -> Arc<GateOnCore<Database<D>>> {
-        self.current_gate.get()
-    }
-
-    /// Whether a reload has brought rules for this session's server. [`Holder::admit`] takes them.
-    pub(super) fn has_new_rules(&self) -> bool {
-        self.serving.is_replaced() && Database::follows(self.gate(), &self.latest_gate().gate)
-    }
-
-    /// Whether these rules could stop a write that the session's present rules let through.
-    pub(super) fn has_stricter_rules(&self) -> bool {
-        self.has_new_rules()
-            && self
-                .latest_gate()
-                .gate
-                .settings
-                .rules
-                .is_stricter_than(&self.gate().settings.rules)
-    }
-
-    /// Puts the session under the rules of the last reload. False if these put it under other fences.
-    pub(super) fn keeps_fences_under_new_rules(&mut self) -> bool {
-        let before = Arc::clone(&self.claims);
-        self.take_new_rules();
-        fences(&before).eq(fences(&self.claims))
-    }
-
-    /// Puts the session under the rules of the last reload. It has to be admitted again after that.
-    pub(super) fn take_new_rules(&mut self) {
-        if self.has_new_rules() {
-            let serving = std::mem::replace(&mut self.serving, self.current_gate.get());
-            let open = std::mem::replace(&mut self.open, self.serving.gate.sessions.open());
-            if open.is_loose() {
-                self.loose_before = Some(Box::new(Earlier {
-                    _open: open,
-                    _serving: serving,
-                }));
-            }
-            self.judge();
-        }
-    }
-
-    /// Notes the session's new flight, or that it has none. The session is loose if no fence binds the flight.
-    #[inline]
-    pub(super) fn note_flight(&mut self, flight: Option<&Flight<'_>>) {
-        self.open
-            .set_loose(flight.is_some_and(|flight| !flight.is_fenced_write()));
-        self.loose_before = None;
-    }
-
-    /// Whether the server works on something that no fence binds, although the rules have become stricter.
-    pub(super) fn is_overruled(&self) -> bool {
-        self.loose_before.is_some() || self.open.is_loose() && self.open.is_outdated()
     }
 
     // ---- the fences

@@ -199,7 +199,7 @@ impl<'k, D: Dialect> Session<'k, D> {
             match upcoming {
                 Upcoming::Piece(len) => {
                     let is_fenced = self.is_fenced();
-                    if self.holder.has_new_rules() && (!is_fenced || self.holder.has_stricter_rules()) {
+                    if self.holder.has_new_rules() && (!is_fenced || self.holder.must_admit_again()) {
                         Box::pin(self.take_new_rules()).await?;
                     }
                     match self
@@ -309,19 +309,19 @@ impl<'k, D: Dialect> Session<'k, D> {
     }
 
     /// A pipeline or a COPY is one flight, and its client can keep it open for ever. So it goes on only under
-    /// the fences of the new rules. So does a running statement that no fence binds.
+    /// the fences of the new rules. So does a running statement that no fence binds, or whose resource has a new name.
     async fn admit_open_flight(&mut self) -> Result<(), End> {
         let has_fences = self.has_fences();
         if !self.holder.keeps_fences_under_new_rules() && has_fences {
             return Err(End::new(Reason::Draining, OUTDATED));
         }
         let mut flight = self.holder.admit_as(&self.link.client.stream, false).await?;
-        if !has_fences {
-            self.holder.record(&flight, &mut self.record).await?;
-            // The server has messages already, so a raise has to wait for their answers.
-            flight.go_on().map_err(|cut| self.holder.cut(cut))?;
-            self.holder.note_flight(Some(&flight));
-            self.flight = Some(flight);
+        self.holder.record(&flight, &mut self.record).await?;
+        // The server has messages already, so a raise has to wait for their answers.
+        flight.go_on().map_err(|cut| self.holder.cut(cut))?;
+        self.holder.note_flight(Some(&flight));
+        if let Some(earlier) = self.flight.replace(flight) {
+            earlier.settle();
         }
         Ok(())
     }
@@ -434,12 +434,13 @@ impl<'k, D: Dialect> Session<'k, D> {
         let conversation = &self.link.conversation;
         let must_be_admitted = || match conversation.activity() {
             Activity::Unfinished => true,
-            Activity::Working => !self.has_fences(),
-            Activity::Idle | Activity::Closing => false,
+            Activity::Working if !self.has_fences() => true,
+            Activity::Working | Activity::Idle => self.has_fences() && self.holder.fits_new_rules(),
+            Activity::Closing => false,
         };
         self.holder.has_new_rules()
             && match self.is_fenced() {
-                true => must_be_admitted() && self.holder.has_stricter_rules(),
+                true => self.holder.has_stricter_rules() && must_be_admitted(),
                 false => conversation.in_transaction() && self.is_idle(),
             }
     }

@@ -114,9 +114,10 @@ impl Subject<'_> {
             self.stated = Stated::of(labels.holder.as_deref(), labels.lock.as_deref());
             Admitted::new(opening, labels, &from, claims)
         });
-        self.gate
-            .sessions
-            .open_unless(move |settings| admitted.obeys(&settings.rule))
+        let obeys = move |settings: &Settings| admitted.obeys(&settings.rule);
+        let open = self.gate.sessions.open_unless(from.ip, obeys);
+        open.set_current(true);
+        open
     }
 
     /// Lets the session through, if its tokens are good, and connects to the backend.
@@ -201,7 +202,7 @@ impl Subject<'_> {
     /// The session's flight ends without an answer. If the session has sent anything, that is in doubt from
     /// now on.
     pub fn lose(&self, flight: Flight<'_>, reason: &'static str) {
-        flight.lose_known(&Lost {
+        flight.settles_after(self.gate.settle_after()).lose_known(&Lost {
             reason,
             listener: &self.gate.listener.name,
             rule: Some(&self.gate.settings.rule.name),

@@ -371,11 +371,10 @@ impl<'a, 'k> Session<'a, 'k> {
             return;
         };
         self.watch = None;
+        let trusts_close = |settings: &Settings| settings.keys.upstream.after_close == AfterClose::Settled;
         match self.flight.take() {
-            Some(flight) if settles => match self.subject.gate.settings.keys.upstream.after_close {
-                AfterClose::Settled => flight.settle(),
-                AfterClose::InDoubt => self.subject.lose(flight, "after-close"),
-            },
+            Some(flight) if settles && self.subject.gate.is_still(trusts_close) => flight.settle(),
+            Some(flight) if settles => self.subject.lose(flight, "after-close"),
             // It may have closed its side before it had read everything.
             Some(flight) => {
                 self.conn.allow_no_pause();

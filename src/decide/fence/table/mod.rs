@@ -199,11 +199,16 @@ impl<S> Table<S> {
     /// Calls `see` for each fence that has an active state. `see` must not use the table, or it could
     /// deadlock.
     pub fn each_active(&self, mut see: impl FnMut(&Door, &S)) {
-        for entry in self.shards.iter().flat_map(Shard::entries) {
+        for entry in self.entries() {
             if let Some(active) = entry.active().as_deref() {
                 see(&entry.door, active);
             }
         }
+    }
+
+    /// All entries, also the free ones. None is pinned.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry<S>> {
+        self.shards.iter().flat_map(Shard::entries)
     }
 
     /// How many fences have neither a mark nor a user.

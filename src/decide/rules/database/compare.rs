@@ -1,11 +1,13 @@
 //! Compares the rules of a database with each other, for the warnings of `check` and for reloads.
 
-use super::{DatabaseRule, DatabaseRules, LoginSource, patterns_in};
+use super::{DatabaseRule, DatabaseRules, LoginSource, Naming, patterns_in};
 use crate::decide::rules::fold::folded;
 use crate::decide::rules::glob::fits;
 use crate::decide::rules::index::{Field, Sketch};
-use crate::decide::rules::overlap::Comparison;
-use crate::decide::rules::{AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, changes_locks};
+use crate::decide::rules::overlap::{self, Comparison};
+use crate::decide::rules::{
+    AnyRule, Demands, Fenced, Former, Rename, Renaming, RuleTerms, Rules, changes_locks,
+};
 
 impl Rules for DatabaseRules {
     fn terms(&self) -> impl Iterator<Item = &RuleTerms> {
@@ -18,6 +20,10 @@ impl Rules for DatabaseRules {
 
     fn renaming(&self, before: &Self) -> Renaming {
         self.compare(before).renaming
+    }
+
+    fn renamed_fences(&self, before: &Self) -> Vec<Rename> {
+        overlap::renamed_fences(&self.rules, &before.rules)
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
@@ -71,6 +77,11 @@ impl AnyRule for DatabaseRule {
             demands.one_of(&Field::User, &[Sketch::glob(&self.user)]);
         }
         demands
+    }
+
+    fn captures_like(&self, other: &Self) -> bool {
+        let mut fences = self.fences.iter().chain(&other.fences);
+        fences.all(|fence| matches!(fence.resource, Naming::Template(_)))
     }
 
     fn naming(&self) -> impl PartialEq {

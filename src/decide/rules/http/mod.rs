@@ -38,9 +38,11 @@ pub use self::request::{Request, Tried};
 pub(crate) use self::s3::Judged;
 pub use self::source::{Carrier, TokenSource};
 pub use self::template::{Template, is_field_name};
-use super::overlap::Comparison;
+use super::overlap::{self, Comparison};
 use super::url::{host, path};
-use super::{AnyRule, Demands, Fenced, Former, Paths, Renaming, RuleTerms, Rules, Unmatched, include};
+use super::{
+    AnyRule, Demands, Fenced, Former, Paths, Rename, Renaming, RuleTerms, Rules, Unmatched, include,
+};
 use crate::base::TokenFormat;
 
 /// The rules of one HTTP listener.
@@ -139,6 +141,10 @@ impl Rules for RuleSet {
         self.compare(before).renaming
     }
 
+    fn renamed_fences(&self, before: &Self) -> Vec<Rename> {
+        overlap::renamed_fences(&self.rules, &before.rules)
+    }
+
     fn is_stricter_than(&self, before: &Self) -> bool {
         self.compare(before).is_stricter || super::changes_locks(self, before)
     }
@@ -170,6 +176,10 @@ impl AnyRule for Rule {
 
     fn demands(&self) -> Demands {
         demands::of(self)
+    }
+
+    fn captures_like(&self, other: &Self) -> bool {
+        self.path.as_str() == other.path.as_str()
     }
 
     fn naming(&self) -> impl PartialEq {

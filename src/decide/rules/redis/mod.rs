@@ -26,10 +26,10 @@ pub use self::notes::{Claimed, Denial, Notes, Verdict};
 pub(crate) use self::precedent::Precedent;
 pub(crate) use self::scope::{Misplaced, NEEDS_FENCE, Place};
 pub use self::table::{Access, Begin, Command, Find, Flags, KeySpec, Table, Touched, Usual};
-use super::overlap::Comparison;
+use super::overlap::{self, Comparison};
 pub use super::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 use super::{
-    Action, AnyRule, Demands, Fenced, Former, Renaming, RuleTerms, Rules, TokenPattern, Unmatched,
+    Action, AnyRule, Demands, Fenced, Former, Rename, Renaming, RuleTerms, Rules, TokenPattern, Unmatched,
     changes_locks, include,
 };
 use crate::base::TokenFormat;
@@ -84,6 +84,10 @@ impl Rules for RedisRules {
 
     fn renaming(&self, before: &Self) -> Renaming {
         self.compare(before).renaming
+    }
+
+    fn renamed_fences(&self, before: &Self) -> Vec<Rename> {
+        overlap::renamed_fences(&self.rules, &before.rules)
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
@@ -152,6 +156,10 @@ impl AnyRule for RedisRule {
     fn demands(&self) -> Demands {
         let of_keys = |keys: &KeyPattern| Demands::in_parts(&keys.sketch(), b':');
         self.keys.as_ref().map(of_keys).unwrap_or_default()
+    }
+
+    fn captures_like(&self, other: &Self) -> bool {
+        self.keys == other.keys
     }
 
     fn naming(&self) -> impl PartialEq {

@@ -45,8 +45,9 @@ impl RedisRules {
                 true => (Presented::Nothing, Labels::NONE),
                 false => act.identity.with_labels(successor.slot),
             };
+            let reads_alike = successor.pattern == old_fence.pattern && successor.format == old_fence.format;
             let mut token = match presented {
-                Presented::Token(token, _) if successor.pattern == old_fence.pattern => Some(token),
+                Presented::Token(token, _) if reads_alike => Some(token),
                 Presented::Token(token, _) => act.identity.token_for(old_fence).or(Some(token)),
                 Presented::Nothing | Presented::Malformed(_) => None,
             };

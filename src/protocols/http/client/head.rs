@@ -121,7 +121,7 @@ impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
 
     /// Whether the gate takes this kind of request now, from any client.
     fn check_form(&self) -> Result<(), Answer> {
-        if self.facts.write && self.gate.sessions.has_stricter_rules() {
+        if self.facts.write && self.gate.sessions.is_outdated_for(self.request.from.ip) {
             return Err(Answer::new(Reason::Draining, OUTDATED));
         }
         refuse_upgrade(self.head, &self.gate.settings)?;

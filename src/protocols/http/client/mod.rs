@@ -60,6 +60,8 @@ impl<S: ClientSide> Client<'_, S> {
             Ok(plan) => plan,
             Err(why) => return Box::pin(self.refuse_head(why)).await,
         };
+        let gate = self.gate;
+        let _open = plan.facts.write.then(|| gate.sessions.open_write());
         if plan.deletion.is_some()
             && let Break(next) = Box::pin(self.read_keys(&mut plan)).await
         {

@@ -411,7 +411,7 @@ pub(crate) fn lose(
     names: &Scratch,
     rule: Option<&Rule>,
 ) {
-    flight.lose_known(&Lost {
+    flight.settles_after(gate.settle_after()).lose_known(&Lost {
         reason,
         listener: &gate.listener.name,
         rule: rule.map(|rule| &*rule.name),

@@ -6,6 +6,7 @@ use std::io;
 use std::task::{Context, Poll};
 use std::time::Instant;
 
+use super::super::settings::Upgrades;
 use super::super::side::{ClientSide, Next, Wire};
 use super::{Answered, Exchange, Failure};
 use crate::base::Buf;
@@ -37,6 +38,12 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let idle_timeout = self.gate.settings.keys.limits.idle_timeout;
         let mut deadline = Instant::now() + idle_timeout;
         while !tunnel.client_ended || !tunnel.backend_ended {
+            if !self
+                .gate
+                .is_still(|settings| settings.keys.upgrades == Upgrades::Pass)
+            {
+                return Err(Failure::Reset);
+            }
             if tunnel.relay().map_err(|_| Failure::Reset)? {
                 deadline = Instant::now() + idle_timeout;
                 // A fast tunnel never waits, so nothing else would let other tasks run.

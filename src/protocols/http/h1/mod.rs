@@ -45,7 +45,14 @@ pub async fn serve(
         let head = connection.next_head(is_first).await;
         is_first = false;
         if connection.serving.is_replaced() {
-            connection.change_gate(current_gate.get());
+            let latest = current_gate.get();
+            if !latest
+                .gate
+                .takes_client_of(&connection.serving.gate, peer.address)
+            {
+                break Next::Linger;
+            }
+            connection.change_gate(latest);
         }
         let mut client = Client {
             gate: &connection.serving.gate,

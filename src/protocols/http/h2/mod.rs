@@ -107,6 +107,7 @@ pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, 
         reader: SlowReader::default(),
         goodbye: false,
         is_cut: false,
+        is_outdated: false,
     };
     served.run(connection).await;
 }
@@ -114,7 +115,7 @@ pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, 
 /// A connection being served.
 struct Served {
     current_gate: CurrentGate<Http>,
-    /// The gate that the connection began with. Its time limits hold for the connection.
+    /// The gate of the latest request. Its time limits hold for the connection.
     gate: Arc<Gate>,
     peer: Arc<Peer>,
     socket: Socket,
@@ -136,6 +137,8 @@ struct Served {
     goodbye: bool,
     /// The client has reset too many streams.
     is_cut: bool,
+    /// After a reload, the client would not get in as it did.
+    is_outdated: bool,
 }
 
 impl Served {
@@ -204,7 +207,7 @@ impl Served {
     fn must_end(&self) -> bool {
         // Only between two answers, because some clients lose a request in flight when they are told.
         let is_between = self.opened > 0 && self.streams.is_empty();
-        self.gate.phase.is_closed() || is_between && self.gate.phase.is_draining()
+        self.is_outdated || self.gate.phase.is_closed() || is_between && self.gate.phase.is_draining()
     }
 
     fn send_goaway(&mut self, connection: &mut Connection) {
@@ -292,6 +295,13 @@ impl Served {
         let has_fragment = self.socket.had_fragment(respond.stream_id().into());
         // The request keeps this gate to its end.
         let serving = self.current_gate.get();
+        if !Arc::ptr_eq(&serving.gate, &self.gate) {
+            if !serving.gate.takes_client_of(&self.gate, self.peer.address) {
+                self.is_outdated = true;
+                return respond.send_reset(Reason::REFUSED_STREAM);
+            }
+            self.gate = Arc::clone(&serving.gate);
+        }
         let (peer, share) = (Arc::clone(&self.peer), Arc::clone(&self.share));
         // The future is large. It is built in a box, so that nothing copies it (`cargo bench --bench peers -- h2`).
         let stream = Box::write(

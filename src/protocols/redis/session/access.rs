@@ -68,8 +68,7 @@ pub(super) fn check_again(relay: &mut Relay<'_>) {
     relay.profile.login = earlier.and_then(|earlier| log_in(relay, earlier.user).ok());
     let state = &relay.server.state;
     relay.is_ending |= is_stranger(relay) && relay.server.is_connected()
-        || relay.profile.is_reader() && (state.is_replica || state.is_monitor)
-        || !relay.env.gate.takes_host(relay.env.peer.ip);
+        || relay.profile.is_reader() && (state.is_replica || state.is_monitor);
 }
 
 fn log_in<'a>(relay: &Relay<'a>, user: User) -> Result<LoggedIn, LoginFailure<'a>> {

@@ -202,7 +202,8 @@ impl Judge {
         // A transaction ends under the rules that it began with, and a paused client can keep it open for ever.
         if relay.is_replaced() {
             let (env, latest) = (relay.env, relay.env.current_gate.get());
-            if queued.write && latest.gate.settings.rules.renaming(env.rules()) == Renaming::Renamed
+            let is_renamed = latest.gate.settings.rules.renaming(env.rules()) == Renaming::Renamed;
+            if queued.write && (is_renamed || !latest.gate.takes_session_of(env.gate, env.peer.ip))
                 || env.overrules(queued.writes_without_token, queued.writes_by_lock)
             {
                 return Err(ErrorReply::new(Reason::Draining, RULES_CHANGED).into());

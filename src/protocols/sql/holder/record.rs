@@ -9,6 +9,7 @@ use super::Holder;
 use crate::base::Reason;
 use crate::config::Listener;
 use crate::decide::proof::Session;
+use crate::gate::OUTDATED;
 use crate::marks::keeper::{Flight, Lost, Recorded, Recording};
 use crate::protocols::sql::Dialect;
 use crate::protocols::sql::link::End;
@@ -77,6 +78,10 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     async fn record_anew(&mut self, record: &mut Record) -> Result<(), End> {
+        // Only a login asks who the session is, and this one had no rule or no proof then.
+        if self.has_followed_reload && self.proof_state.own.is_none() {
+            return Err(End::new(Reason::Draining, OUTDATED));
+        }
         let listener = Arc::clone(&self.gate().listener);
         // A reload can give the same server another URL. After a crash, its resources wait for that one's sessions.
         if let Some((recorded, before)) = record.made.as_deref_mut()
@@ -125,14 +130,12 @@ impl<D: Dialect> Holder<'_, D> {
         record: &mut Record,
         why: &Arc<str>,
     ) {
-        let listener = &self.gate().listener;
+        let (listener, settle_after) = (&self.gate().listener, self.gate().settle_after());
         let resources = self.claims.enforced().map(|claim| claim.resource);
         self.keeper
-            .tell_interrupted(&listener.name, resources, listener.upstream.settle_after, why);
+            .tell_interrupted(&listener.name, resources, settle_after, why);
         self.leave_doubt(flight, None, "interrupted");
-        record.kept_until = record
-            .kept_until
-            .max(Some(Instant::now() + listener.upstream.settle_after));
+        record.kept_until = record.kept_until.max(Some(Instant::now() + settle_after));
     }
 
     fn leave_doubt(&self, flight: Flight<'_>, session: Option<&mut Recorded>, reason: &'static str) {
@@ -142,7 +145,11 @@ impl<D: Dialect> Holder<'_, D> {
             rule: self.rule().map(|rule| &*rule.name),
             resource: &|index| self.claims.get(index).map(|claim| (claim.resource, claim.format)),
         };
-        match session {
+        let flight = flight.settles_after(self.gate().settle_after());
+        let has_proof = self
+            .gate()
+            .is_still(|settings| D::records_sessions(&settings.options));
+        match session.filter(|_| has_proof) {
             Some(session) => flight.lose_in(session, &lost),
             None => flight.lose_known(&lost),
         }

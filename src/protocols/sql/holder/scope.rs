@@ -43,7 +43,8 @@ impl<D: Dialect> Holder<'_, D> {
 
     /// Ends a session that can't go on under the rules of the last reload.
     pub(in crate::protocols::sql) fn check_is_current(&self) -> Result<(), End> {
-        match self.open.is_outdated() || self.scope.is_some_and(|scope| scope != self.scope_of_rule()) {
+        let has_other_scope = self.scope.is_some_and(|scope| scope != self.scope_of_rule());
+        match self.open.is_outdated() || self.must_log_in_again || has_other_scope {
             true => Err(End::new(Reason::Draining, OUTDATED)),
             false => Ok(()),
         }

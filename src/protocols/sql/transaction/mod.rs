@@ -275,7 +275,7 @@ impl<C: Conversation> Transactions<C> {
         session: &mut Session<'_, D>,
         len: usize,
     ) -> Result<bool, End> {
-        if session.holder.has_new_rules() && (!session.is_fenced() || session.holder.has_stricter_rules()) {
+        if session.holder.has_new_rules() && (!session.is_fenced() || session.holder.must_admit_again()) {
             Box::pin(self.take_new_rules(session)).await?;
         }
         let is_bound = self.transaction.is_bound();

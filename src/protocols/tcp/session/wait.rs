@@ -129,10 +129,7 @@ impl Session<'_, '_> {
         {
             // While the listener closes, the backend's time begins again with each byte that it sends.
             let since = if self.stopped { at.max(self.moved_at) } else { at };
-            sooner(
-                since + self.subject.gate.listener.upstream.settle_after,
-                Late::Silent,
-            );
+            sooner(since + self.subject.gate.settle_after(), Late::Silent);
         }
         if !self.resting {
             sooner(self.moved_at + QUIET, Late::Quiet);

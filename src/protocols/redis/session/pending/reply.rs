@@ -176,9 +176,10 @@ impl<'a> PendingReply<'a> {
                 Some((ask.name, ask.format))
             },
         };
-        match session {
-            Some(session) => self.request.flight.lose_in(session, &lost),
-            None => self.request.flight.lose_known(&lost),
+        let flight = self.request.flight.settles_after(gate.settle_after());
+        match session.filter(|_| gate.is_still(|settings| settings.keys.upstream.proof)) {
+            Some(session) => flight.lose_in(session, &lost),
+            None => flight.lose_known(&lost),
         }
     }
 

@@ -94,14 +94,14 @@ impl<'a> Relay<'a> {
     /// Only time settles this write.
     #[cold]
     pub(super) fn leave_running(&mut self, reply: PendingReply<'a>) {
-        let listener = &self.env.gate.listener;
+        let (listener, settle_after) = (&self.env.gate.listener, self.env.gate.settle_after());
         let resources = reply.resources.iter().map(|resource| resource.ask().name);
         let why = "a module can go on with it in a thread".into();
         self.env
             .keeper
-            .tell_interrupted(&listener.name, resources, listener.upstream.settle_after, &why);
+            .tell_interrupted(&listener.name, resources, settle_after, &why);
         reply.lose(self.env.gate, "interrupted", None);
-        let until = Instant::now() + listener.upstream.settle_after;
+        let until = Instant::now() + settle_after;
         self.server.runs_until = self.server.runs_until.max(Some(until));
     }
 }

@@ -54,7 +54,7 @@ impl<'a> Relay<'a> {
     pub fn new(env: Env<'a>, client: Client, profile: Profile, server: Server) -> Self {
         Relay {
             env,
-            open: env.gate.sessions.open(),
+            open: env.gate.sessions.open(env.peer.ip),
             client,
             profile,
             pending: PendingReplies::default(),

@@ -1,0 +1,117 @@
+//! Finds the new name of a resource from its old name alone, for writes whose requests can't be read again.
+
+use std::collections::HashMap;
+
+use super::fold::folded;
+use super::pieces::{Piece, split};
+use super::{AnyRule, Fenced, NamePattern, ShapePart};
+use crate::base::TokenFormat;
+
+/// A fence of earlier rules, and a present one that may get some of its requests.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub struct Rename {
+    pub(crate) from: Names,
+    pub(crate) to: Names,
+    /// Whether a placeholder stands for the same part of a request in both templates.
+    has_same_captures: bool,
+}
+
+/// The names that a fence can give.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct Names {
+    pub(crate) pattern: NamePattern,
+    pub(crate) format: TokenFormat,
+    template: Box<str>,
+    parts: Vec<ShapePart>,
+    fold_case: bool,
+}
+
+impl Rename {
+    /// For two rules that may take the same request. A fence that both have is no part of a rename.
+    pub(super) fn between<R: AnyRule>(old: &R, new: &R) -> Vec<Rename> {
+        let has_same_captures = old.captures_like(new);
+        let names = |rule: &R| -> Vec<_> { rule.fences().map(|fence| Names::of(&fence)).collect() };
+        let (before, after) = (names(old), names(new));
+        let changes = |names: &&Names| {
+            let means_the_same = has_same_captures || names.fixed().is_some();
+            !(means_the_same && before.contains(names) && after.contains(names))
+        };
+        let mut renames = Vec::new();
+        for from in before.iter().filter(changes) {
+            renames.extend(after.iter().filter(changes).map(|to| Rename {
+                from: from.clone(),
+                to: to.clone(),
+                has_same_captures,
+            }));
+        }
+        renames
+    }
+
+    /// `None` if the old name doesn't tell which of the new names it is.
+    pub(crate) fn new_name(&self, old: &str) -> Option<String> {
+        if let Some(name) = self.to.fixed() {
+            return Some(name.to_owned());
+        }
+        let has_lost_case = self.from.fold_case && !self.to.fold_case;
+        if !self.has_same_captures || has_lost_case {
+            return None;
+        }
+        let captures = self.from.captures(old)?;
+        let texts = split(&self.to.template)
+            .ok()?
+            .into_iter()
+            .map(|piece| match piece {
+                Piece::Text(text) => Some(text),
+                Piece::Hole(hole) => captures.get(hole).copied(),
+            });
+        let mut name = texts.collect::<Option<String>>()?;
+        if self.to.fold_case {
+            name = folded(&name).collect();
+        }
+        self.to.pattern.fits(&name).then_some(name)
+    }
+}
+
+impl Names {
+    fn of(fence: &Fenced) -> Names {
+        Names {
+            pattern: NamePattern::of_fence(fence),
+            format: fence.format,
+            template: fence.shape.as_str().into(),
+            parts: fence.shape.parts(fence.fold_case).collect(),
+            fold_case: fence.fold_case,
+        }
+    }
+
+    /// The name, if there is only one.
+    fn fixed(&self) -> Option<&str> {
+        let is_text = |part: &ShapePart| matches!(part, ShapePart::Text(_));
+        self.parts.iter().all(is_text).then(|| self.pattern.prefix())
+    }
+
+    /// What each placeholder stands for in this name. `None` if there may be two readings.
+    fn captures<'n>(&self, mut name: &'n str) -> Option<HashMap<&str, &'n str>> {
+        use ShapePart::{Segment, Text};
+        let pieces = split(&self.template).ok()?;
+        if pieces.len() != self.parts.len() {
+            return None;
+        }
+        let mut captures = HashMap::new();
+        for (at, piece) in pieces.into_iter().enumerate() {
+            let len = match &self.parts[at..] {
+                [Text(text), ..] => text.len(),
+                [_] => name.len(),
+                [_, Text(last)] => name.strip_suffix(&**last)?.len(),
+                [Segment, Text(next), ..] if next.starts_with('/') => name.find('/')?,
+                [_, Text(next), ..] if name.find(&**next) == name.rfind(&**next) => name.find(&**next)?,
+                _ => return None,
+            };
+            let (value, rest) = name.split_at_checked(len)?;
+            if let Piece::Hole(hole) = piece {
+                captures.insert(hole, value);
+            }
+            name = rest;
+        }
+        Some(captures)
+    }
+}

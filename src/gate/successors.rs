@@ -1,0 +1,85 @@
+//! What a reload means for the connections of an earlier gate, apart from the rules: which of them may go on, and how
+//! their writes settle.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::sessions::Change;
+use super::{Gate, Protocol};
+use crate::config::{Listener, SessionKeys};
+use crate::decide::rules::Rules;
+
+/// A present listener that may guard the data of an earlier one.
+#[derive(Debug)]
+pub(super) struct Successor<S> {
+    pub(super) listener: Arc<Listener>,
+    pub(super) settings: Arc<S>,
+}
+
+impl<P: Protocol> Gate<P> {
+    /// Whether a client that has connected to `earlier` would get in here in the same way.
+    pub(crate) fn takes_client_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
+        self.takes_host(ip) && self.accepts_like(earlier)
+    }
+
+    /// The same for a client that keeps its connection to the store.
+    pub(crate) fn takes_session_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
+        self.takes_host(ip) && self.connects_like(earlier)
+    }
+
+    /// What the sessions of `earlier` must not write past. Those that `follow` the reload compare the keys themselves.
+    pub(super) fn changes_from(&self, earlier: &Gate<P>, follow: bool) -> Vec<Change<P::Settings>> {
+        let mut changes = Vec::new();
+        let is_stricter = P::rules(&self.settings).is_stricter_than(P::rules(&earlier.settings));
+        if is_stricter || !follow && !self.reads_like(earlier) {
+            changes.push(Change::Rules(Arc::clone(&self.settings)));
+        }
+        if !follow {
+            changes.extend((!self.serves_like(earlier)).then_some(Change::Other));
+            changes.extend(self.listener.access.hosts.clone().map(Change::Hosts));
+        }
+        changes
+    }
+
+    /// Whether this client may go on under `earlier` for a while, unless the rules are stricter.
+    pub(crate) fn has_settings_of(&self, earlier: &Gate<P>, ip: IpAddr) -> bool {
+        self.takes_host(ip) && self.serves_like(earlier) && self.reads_like(earlier)
+    }
+
+    /// Whether a session that stays under `earlier` misses no setting of this gate, apart from the rules.
+    fn serves_like(&self, earlier: &Gate<P>) -> bool {
+        self.connects_like(earlier) && self.keys().of_requests == earlier.keys().of_requests
+    }
+
+    /// Whether each rule reads tokens as one of `earlier` does.
+    fn reads_like(&self, earlier: &Gate<P>) -> bool {
+        self.keys().of_rules.is_subset(&earlier.keys().of_rules)
+    }
+
+    fn connects_like(&self, earlier: &Gate<P>) -> bool {
+        let lacks_tls = self.listener.upstream.tls.is_some() && earlier.listener.upstream.tls.is_none();
+        !lacks_tls && self.accepts_like(earlier)
+    }
+
+    fn accepts_like(&self, earlier: &Gate<P>) -> bool {
+        let lacks_tls = self.listener.tls.is_some() && earlier.listener.tls.is_none();
+        !lacks_tls && self.keys().of_connection == earlier.keys().of_connection
+    }
+
+    fn keys(&self) -> &SessionKeys {
+        self.listener.session_keys.get_or_init(SessionKeys::default)
+    }
+
+    /// How long a write is in doubt if its answer is lost now. A reload since its admission can make that longer.
+    pub(crate) fn settle_after(&self) -> Duration {
+        let successors = self.successors.load();
+        let later = successors.iter().map(|next| next.listener.upstream.settle_after);
+        later.fold(self.listener.upstream.settle_after, Duration::max)
+    }
+
+    /// Whether this is true of the gate's own settings, and of those that a reload has brought since.
+    pub(crate) fn is_still(&self, is: impl Fn(&P::Settings) -> bool) -> bool {
+        is(&self.settings) && self.successors.load().iter().all(|next| is(&next.settings))
+    }
+}

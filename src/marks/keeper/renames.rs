@@ -1,0 +1,197 @@
+//! Lets the writes from before a reload count under the new names of their resources.
+//!
+//! Requests after a rename are compared under their old names too. That is not enough if two resources become one: a
+//! new holder of the one would not wait for the other's writes. So a reload *links* each fence that has unsettled
+//! writes to its new name. A higher token there waits until they have settled, and interrupts them if they take long.
+//! No mark changes by a link, so one that is too wide costs only a wait or a retry.
+//!
+//! The list's mutex may be taken under the lock of a fence, but never the other way round.
+
+mod link;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{self, Sender};
+use std::thread;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use self::link::{Link, NewName, has_requests};
+use super::Keeper;
+use crate::base::Token;
+use crate::decide::fence::Key;
+use crate::decide::rules::Rename;
+use crate::marks::ledger::StoreError;
+
+/// The changes of marks that wait for writes under old names.
+#[derive(Default)]
+pub(super) struct RenameHolds {
+    is_used: AtomicBool,
+    /// One for each reload whose links are not over.
+    all: Mutex<Vec<Arc<Mutex<Holds>>>>,
+}
+
+#[derive(Default)]
+struct Holds {
+    /// Each with the highest token that need not wait.
+    names: Vec<(NewName, Option<Token>)>,
+    /// The resources that were told to wait.
+    held: BTreeSet<Arc<str>>,
+}
+
+/// The renames of one reload. Until [`Linking::link`], every change of a mark under a new name waits.
+pub(crate) struct Linking {
+    keeper: Arc<Keeper>,
+    renames: Vec<Rename>,
+    holds: Arc<Mutex<Holds>>,
+}
+
+impl RenameHolds {
+    /// Whether a raise to this token has to wait. Without a token, it does. Each look advances the fences that wait.
+    pub(super) fn holds(&self, resource: &str, token: Option<Token>) -> bool {
+        if !self.is_used.load(Ordering::SeqCst) {
+            return false;
+        }
+        let mut waits = false;
+        for holds in &*self.all.lock() {
+            let Holds { names, held } = &mut *holds.lock();
+            let mut fitting = names.iter().filter(|(name, _)| name.fits(resource));
+            if fitting.any(|(_, passes)| token.is_none() || token > *passes) {
+                held.insert(resource.into());
+                waits = true;
+            }
+        }
+        waits
+    }
+
+    fn change(&self, edit: impl FnOnce(&mut Vec<Arc<Mutex<Holds>>>)) {
+        let mut all = self.all.lock();
+        edit(&mut all);
+        self.is_used.store(!all.is_empty(), Ordering::SeqCst);
+    }
+}
+
+impl Linking {
+    /// Comes before the first request under the new rules.
+    pub(crate) fn begin(keeper: Arc<Keeper>, renames: Vec<Rename>) -> Linking {
+        let names = renames.iter().map(|rename| (NewName::of(rename, None), None));
+        let holds = Arc::new(Mutex::new(Holds {
+            names: names.collect(),
+            held: BTreeSet::new(),
+        }));
+        keeper.renames.change(|all| all.push(Arc::clone(&holds)));
+        Linking {
+            keeper,
+            renames,
+            holds,
+        }
+    }
+
+    /// Comes when no request begins under the old rules any more. `has_old_work` says whether one is still under way.
+    /// False if, after `patience`, an old write can still land behind one with a higher token.
+    pub(crate) fn link(self, has_old_work: impl Fn() -> bool + Send + 'static, patience: Duration) -> bool {
+        if self.renames.is_empty() {
+            return true;
+        }
+        let (is_safe, told) = mpsc::channel();
+        thread::spawn(move || self.follow(has_old_work, is_safe));
+        told.recv_timeout(patience).is_ok()
+    }
+
+    fn follow(&self, has_old_work: impl Fn() -> bool, is_safe: Sender<()>) {
+        let (mut links, mut is_safe) = (self.links(), Some(is_safe));
+        // Nothing else refers to the keeper of a tenure that has ended.
+        while Arc::strong_count(&self.keeper) > 1 {
+            // Before the fences are read, because a request leaves its doubt before it ends.
+            let has_old_work = has_old_work();
+            let held = self.holds.lock().held.clone();
+            links.retain_mut(|link| link.look(has_old_work, &held));
+            self.hold(links.iter().map(Link::hold).collect());
+            if let Some(is_safe) = is_safe.take_if(|_| links.iter().all(Link::is_effective)) {
+                let _nobody_waits = is_safe.send(());
+            }
+            if links.is_empty() {
+                return;
+            }
+            thread::sleep(PERIOD);
+        }
+    }
+
+    fn links(&self) -> Vec<Link<'_>> {
+        let mut unsettled = self.unsettled_fences();
+        let are_named = self.find_names(&mut unsettled).is_ok();
+        let mut links = Vec::new();
+        for (key, name) in unsettled {
+            let Some(fence) = self.keeper.fences.at(key) else {
+                continue;
+            };
+            let may_fit = |rename: &&Rename| match &name {
+                Some(name) => rename.from.pattern.fits(name),
+                None => !are_named || fence.door.is_bare(),
+            };
+            let fitting = self.renames.iter().filter(may_fit);
+            links.extend(fitting.map(|rename| Link::new(&self.keeper, fence.clone(), name.as_ref(), rename)));
+        }
+        links
+    }
+
+    /// Each with its name, if the fence knows it.
+    fn unsettled_fences(&self) -> HashMap<Key, Option<Arc<str>>> {
+        let mut unsettled = HashMap::new();
+        for entry in self.keeper.fences.table.entries() {
+            let slot = entry.active();
+            let active = slot.as_deref();
+            let has_doubts = active.is_some_and(|active| !active.core.is_at_rest());
+            if has_requests(&entry.door, active) || has_doubts || self.keeper.doubts.is_held(entry.key()) {
+                unsettled.insert(entry.key(), active.and_then(|active| active.name.clone()));
+            }
+        }
+        unsettled
+    }
+
+    /// Names the fences that have a mark under an old name.
+    fn find_names(&self, fences: &mut HashMap<Key, Option<Arc<str>>>) -> Result<(), StoreError> {
+        let prefixes = self.renames.iter().map(|rename| rename.from.pattern.prefix());
+        for prefix in prefixes.collect::<BTreeSet<_>>() {
+            let mut after = None;
+            while fences.values().any(Option::is_none) {
+                let marks = self.keeper.ledger.scan(prefix, after.as_deref(), PAGE)?;
+                if marks.is_empty() {
+                    break;
+                }
+                for (name, _) in marks {
+                    if let Some(found) = fences.get_mut(&self.keeper.fences.key(&name)) {
+                        *found = Some(name.as_str().into());
+                    }
+                    after = Some(name);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the holds. The fences that have waited ask again.
+    fn hold(&self, names: Vec<(NewName, Option<Token>)>) {
+        let mut holds = self.holds.lock();
+        holds.names = names;
+        let held = std::mem::take(&mut holds.held);
+        drop(holds);
+        for fence in held.iter().filter_map(|name| self.keeper.fences.get(name)) {
+            self.keeper.advance(&fence);
+        }
+    }
+}
+
+impl Drop for Linking {
+    fn drop(&mut self) {
+        let renames = &self.keeper.renames;
+        renames.change(|all| all.retain(|holds| !Arc::ptr_eq(holds, &self.holds)));
+        self.hold(Vec::new());
+    }
+}
+
+/// A flight tells nobody of its end, unless its own fence is shut. So the links are polled.
+const PERIOD: Duration = Duration::from_millis(20);
+const PAGE: usize = 1000;

@@ -1,0 +1,151 @@
+//! One fence with unsettled writes, and the name that their resource has after a reload.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::{Duration, Instant};
+
+use crate::base::{Token, TokenFormat};
+use crate::decide::fence::Door;
+use crate::decide::rules::{NamePattern, Rename};
+use crate::marks::keeper::active::{ActiveFence, WaiterKind};
+use crate::marks::keeper::joining::MarkFetch;
+use crate::marks::keeper::{Fence, Keeper};
+
+/// What is known of a resource's new name.
+#[derive(Clone)]
+pub(super) enum NewName {
+    Exactly(Arc<str>),
+    /// Any of these. The old name is left out, because its own fence waits for the writes.
+    Among(NamePattern, Option<Arc<str>>),
+}
+
+pub(super) struct Link<'k> {
+    keeper: &'k Arc<Keeper>,
+    old: Fence<'k>,
+    new_name: NewName,
+    /// While it is pinned, the gate stays a user of the resource, so raises at other gates wait too.
+    new: Option<Fence<'k>>,
+    format: TokenFormat,
+    /// The lowest token with which a write can still land under the old name.
+    token: Option<Token>,
+    /// A request that a raise has just woken is registered nowhere, so it takes two looks to see that none is left.
+    had_requests: bool,
+    interrupt_at: Option<Instant>,
+}
+
+impl NewName {
+    pub(super) fn of(rename: &Rename, old: Option<&Arc<str>>) -> NewName {
+        match old.and_then(|old| rename.new_name(old)) {
+            Some(name) => NewName::Exactly(name.into()),
+            None => NewName::Among(rename.to.pattern.clone(), old.cloned()),
+        }
+    }
+
+    pub(super) fn fits(&self, resource: &str) -> bool {
+        match self {
+            NewName::Exactly(name) => **name == *resource,
+            NewName::Among(pattern, old) => pattern.fits(resource) && old.as_deref() != Some(resource),
+        }
+    }
+}
+
+impl<'k> Link<'k> {
+    pub(super) fn new(
+        keeper: &'k Arc<Keeper>,
+        old: Fence<'k>,
+        name: Option<&Arc<str>>,
+        rename: &Rename,
+    ) -> Self {
+        let new_name = NewName::of(rename, name);
+        let new = match &new_name {
+            NewName::Exactly(name) => Some(keeper.fences.table.get_or_bare(keeper.fences.key(name))),
+            NewName::Among(..) => None,
+        };
+        Link {
+            keeper,
+            old,
+            new_name,
+            new,
+            format: rename.to.format,
+            token: None,
+            had_requests: true,
+            interrupt_at: None,
+        }
+    }
+
+    /// False if the writes have settled. `held` are the resources whose raises wait for some link.
+    pub(super) fn look(&mut self, has_old_work: bool, held: &BTreeSet<Arc<str>>) -> bool {
+        let slot = self.old.active();
+        let (door, active) = (&self.old.door, slot.as_deref());
+        let has_requests = has_old_work && has_requests(door, active);
+        let has_doubts = active.is_some_and(|active| active.core.in_doubt(self.keeper.clock.now()) > 0)
+            || self.keeper.doubts.is_held(self.old.key());
+        self.token = match active {
+            Some(active) if door.committed() == 0 && !has_doubts => active.core.highest(),
+            Some(_) | None => door.mark(),
+        };
+        drop(slot);
+        self.join();
+        if has_requests && self.is_overtaken(held) {
+            self.interrupt_if_due();
+        }
+        std::mem::replace(&mut self.had_requests, has_requests) || has_requests || has_doubts
+    }
+
+    /// The raises that have to wait: those of this name, above this token.
+    pub(super) fn hold(&self) -> (NewName, Option<Token>) {
+        (self.new_name.clone(), self.token)
+    }
+
+    /// False if a higher token can pass without a raise that waits here: it is the mark already, or other gates don't
+    /// know yet that this one uses the resource.
+    pub(super) fn is_effective(&self) -> bool {
+        self.new.as_ref().is_none_or(|new| {
+            let _locked = new.active();
+            let is_unknown = self.keeper.fences.is_one_of_several && new.door.is_away();
+            !is_unknown && new.door.mark() <= self.token
+        })
+    }
+
+    fn join(&self) {
+        if let (Some(new), NewName::Exactly(name)) = (&self.new, &self.new_name) {
+            let mut fetch = MarkFetch::new(self.keeper, new, name, self.format);
+            let _goes_on = fetch.poll(&mut Context::from_waker(Waker::noop()));
+        }
+    }
+
+    fn is_overtaken(&self, held: &BTreeSet<Arc<str>>) -> bool {
+        let is_higher = |name: &Arc<str>| self.keeper.fences.highest_seen(name) > self.token;
+        match &self.new_name {
+            NewName::Exactly(name) => is_higher(name),
+            NewName::Among(..) => held.iter().filter(|name| self.new_name.fits(name)).any(is_higher),
+        }
+    }
+
+    /// Cuts the requests as a raise would. A client that tries again is compared under the new name.
+    fn interrupt_if_due(&mut self) {
+        let now = Instant::now();
+        if now < *self.interrupt_at.get_or_insert(now + INTERRUPT_AFTER) {
+            return;
+        }
+        self.interrupt_at = Some(now + INTERRUPT_AGAIN_AFTER);
+        let mut slot = self.old.active();
+        self.old.door.interrupt();
+        let wakers = slot.as_deref_mut().map(ActiveFence::take_wakers);
+        drop(slot);
+        wakers.into_iter().flatten().for_each(Waker::wake);
+    }
+}
+
+/// Whether a write is in flight at this fence, or waits for the fence itself.
+pub(super) fn has_requests(door: &Door, active: Option<&ActiveFence>) -> bool {
+    let has = |kind| active.is_some_and(|active| active.count(kind) > 0);
+    door.committed() > 0
+        || has(WaiterKind::Uncommitted)
+        || has(WaiterKind::Waiting) && (door.is_shut() || door.is_away())
+}
+
+/// Most requests end by themselves in this time.
+const INTERRUPT_AFTER: Duration = Duration::from_millis(500);
+const INTERRUPT_AGAIN_AFTER: Duration = Duration::from_secs(10);

@@ -1,0 +1,104 @@
+//! How a session moves to the gate that a reload has brought.
+
+use std::sync::Arc;
+
+use super::{Holder, fences};
+use crate::decide::rules::Rules;
+use crate::decide::rules::verdict::{Claims, Verdict};
+use crate::gate::{GateOnCore, OpenSession, Protocol};
+use crate::marks::keeper::Flight;
+use crate::protocols::sql::{Database, Dialect, Settings};
+
+/// A session's entry in the list of an earlier gate. A reload waits until the entry is dropped.
+#[derive(Debug)]
+pub(super) struct Earlier<D: Dialect> {
+    open: OpenSession<Settings<D::Options>>,
+    /// A reload finds only the gates that are still in use.
+    _serving: Arc<GateOnCore<Database<D>>>,
+}
+
+impl<D: Dialect> Holder<'_, D> {
+    /// The listener's gate of this moment.
+    pub(in crate::protocols::sql) fn latest_gate(&self) -> Arc<GateOnCore<Database<D>>> {
+        self.current_gate.get()
+    }
+
+    /// Whether a reload has brought rules for this session's server. [`Holder::admit`] takes them.
+    pub(in crate::protocols::sql) fn has_new_rules(&self) -> bool {
+        self.serving.is_replaced() && Database::follows(self.gate(), &self.latest_gate().gate)
+    }
+
+    /// Whether these rules could stop a write that the session's present rules let through.
+    pub(in crate::protocols::sql) fn has_stricter_rules(&self) -> bool {
+        let own = &self.gate().settings.rules;
+        self.has_new_rules() && self.latest_gate().gate.settings.rules.is_stricter_than(own)
+    }
+
+    /// Whether the next message of an open flight has to be admitted under the new rules.
+    pub(in crate::protocols::sql) fn must_admit_again(&self) -> bool {
+        self.has_stricter_rules()
+            || !self
+                .latest_gate()
+                .gate
+                .has_settings_of(self.gate(), self.origin.peer())
+    }
+
+    /// Whether the new rules take the session, and keep its present tokens. It may get more fences.
+    pub(in crate::protocols::sql) fn fits_new_rules(&self) -> bool {
+        let (latest, mut claims) = (self.latest_gate(), Claims::default());
+        latest
+            .gate
+            .settings
+            .rules
+            .extract(&self.login, &self.sender(), &mut claims);
+        claims.verdict() == Verdict::Compare && includes(&claims, &self.claims)
+    }
+
+    /// Puts the session under the rules of the last reload. False if it loses a fence, or has another token for one.
+    pub(in crate::protocols::sql) fn keeps_fences_under_new_rules(&mut self) -> bool {
+        let before = Arc::clone(&self.claims);
+        self.take_new_rules();
+        includes(&self.claims, &before)
+    }
+
+    /// Puts the session under the rules of the last reload. It has to be admitted again after that.
+    pub(in crate::protocols::sql) fn take_new_rules(&mut self) {
+        if !self.has_new_rules() {
+            return;
+        }
+        let ip = self.origin.peer();
+        let serving = std::mem::replace(&mut self.serving, self.current_gate.get());
+        let open = std::mem::replace(&mut self.open, self.serving.gate.sessions.open(ip));
+        self.open.set_current(open.is_current());
+        self.has_followed_reload = true;
+        self.must_log_in_again |= !self.gate().takes_session_of(&serving.gate, ip);
+        if !open.is_current() {
+            self.earlier = Some(Box::new(Earlier {
+                open,
+                _serving: serving,
+            }));
+        }
+        self.judge();
+    }
+
+    /// Notes the session's new flight, or that it has none. The session is loose if no fence binds the flight.
+    #[inline]
+    pub(in crate::protocols::sql) fn note_flight(&mut self, flight: Option<&Flight<'_>>) {
+        self.open
+            .set_loose(flight.is_some_and(|flight| !flight.is_fenced_write()));
+        self.open.set_current(flight.is_none());
+        self.earlier = None;
+    }
+
+    /// Whether the server works on something that no fence binds, although the rules have become stricter.
+    pub(in crate::protocols::sql) fn is_overruled(&self) -> bool {
+        self.earlier
+            .as_ref()
+            .is_some_and(|earlier| earlier.open.is_loose())
+            || self.open.is_loose() && self.open.is_outdated()
+    }
+}
+
+fn includes(all: &Claims, part: &Claims) -> bool {
+    fences(part).all(|fence| fences(all).any(|other| other == fence))
+}

@@ -1,0 +1,42 @@
+//! Finds resources whose tokens change between `integer` and `hex`. Both give numbers that can be compared, but one text
+//! has two values: an old holder's `33` would count as 51, and pass the mark 34.
+
+use crate::base::TokenFormat;
+use crate::decide::rules::{FenceIndex, Fenced, Mode};
+
+/// A resource that has had tokens of the other format.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the resource {resource:?} has had {} tokens, and now would have {} ones. A text such as 33 is valid in both, so an old \
+     holder could pass the mark. Run the gate with the earlier format. When no holder with such a token can come back, \
+     change the format with `fencegate reload --forget-old-names` at each gate",
+    before.as_str(),
+    after.as_str()
+)]
+pub(super) struct OtherFormat {
+    resource: String,
+    before: TokenFormat,
+    after: TokenFormat,
+}
+
+/// `earlier` has the latest fences first. A fence is compared only with those before its own last use.
+pub(super) fn check_formats(
+    earlier: impl Iterator<Item = Fenced>,
+    present: impl Iterator<Item = Fenced>,
+) -> Result<(), OtherFormat> {
+    let counts = |fence: &Fenced| fence.mode == Mode::Enforce && fence.format != TokenFormat::Pair;
+    let earlier = FenceIndex::of(earlier.filter(counts));
+    for new in present.filter(counts) {
+        let decides = |old: &Fenced| old.format != new.format || old.shape.as_str() == new.shape.as_str();
+        if let Some((_, old)) = earlier.first_like_with(&new, decides)
+            && old.format != new.format
+        {
+            return Err(OtherFormat {
+                resource: new.shape.as_str().to_owned(),
+                before: old.format,
+                after: new.format,
+            });
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! Two resources become one while the first has unsettled writes. A new holder comes by way of the second.
+
+use crate::harness::etcd::Etcd;
+use crate::harness::gate::sessions::{self, BY_TLV, Backend, Manners};
+use crate::harness::gate::{Conn, Front, Gate, RULE, Setup, Stub, put, start_with};
+use crate::harness::redis::{self, Client, says};
+use crate::http::standby::wait_active;
+
+fn setup() -> Setup {
+    Setup::default().settle_after("10m").front(Front::Http1)
+}
+
+fn merged() -> String {
+    RULE.replace("bucket/{bucket}", "all")
+}
+
+fn merge(gate: &mut Gate) {
+    gate.setup.rules = merged();
+    gate.reload();
+}
+
+#[track_caller]
+pub fn raise_waits(gate: &Gate, resource: &str, token: u64) {
+    assert_ne!(gate.try_raise(resource, token, "300ms").status, 200);
+}
+
+#[test]
+fn only_a_higher_token_waits_for_a_write_under_the_old_name() {
+    for options in [&[][..], &["--forget-old-names"]] {
+        let (stub, mut gate) = start_with(setup());
+        gate.send(put("/a/k", 33)).is_ok();
+        let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(gate.port);
+        sessions::wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 1.0);
+        gate.setup.rules = merged();
+        assert!(gate.try_reload(options).status.success());
+        gate.send(put("/b/k", 33)).is_ok();
+        raise_waits(&gate, "all", 34);
+        stub.release("old");
+        old.join().unwrap().unwrap().is_ok();
+        gate.send(put("/b/k", 34)).is_ok();
+    }
+}
+
+#[test]
+fn a_paused_upload_is_cut_only_by_a_new_holder_of_its_own_resource() {
+    let (stub, mut gate) = start_with(Setup {
+        rules: RULE.replace("bucket/{bucket}", "object/{bucket}/{key}"),
+        ..setup()
+    });
+    let [mut stale, mut other] = [("a", 33), ("b", 5)].map(|(bucket, token)| {
+        let mut upload = Conn::open(gate.port);
+        upload.send(format!(
+            "PUT /{bucket}/x/1 HTTP/1.1\r\nHost: a\r\nFencing-Token: {token}\r\nContent-Length: 2\r\n\r\nx"
+        ));
+        stub.wait_for_head(token);
+        upload
+    });
+    gate.setup.rules = RULE.into();
+    gate.reload();
+    gate.raise("bucket/a", 34);
+    other.send("x").reply().is_ok();
+    let _is_cut = stale.try_send("x");
+    stale.reply().is(503, "draining");
+    assert_eq!(stub.tokens(), [5]);
+}
+
+#[test]
+fn a_write_in_doubt_counts_under_the_new_name_after_a_reload_and_after_a_crash() {
+    for crashes in [false, true] {
+        let (_stub, mut gate) = start_with(setup());
+        gate.send(put("/a/k", 33).field("x-stub-drop", "never"))
+            .is(502, "upstream-failed");
+        gate.setup.rules = merged();
+        match crashes {
+            true => gate.start(),
+            false => gate.reload(),
+        }
+        raise_waits(&gate, "all", 34);
+    }
+}
+
+#[test]
+fn a_new_holder_at_another_gate_waits_too() {
+    let (etcd, stub) = (Etcd::one(), Stub::start());
+    let endpoints = etcd.endpoints();
+    let mut gates = [(); 2].map(|()| {
+        let store = format!("{{ kind: etcd, endpoints: {endpoints:?}, prefix: /test/, active: all }}");
+        Setup { store, ..setup() }.start(stub.port)
+    });
+    for gate in &gates {
+        wait_active(gate);
+    }
+    let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(gates[0].port);
+    stub.wait_for_head(33);
+    gates.iter_mut().for_each(merge);
+    gates[1].raise("all", 33);
+    raise_waits(&gates[1], "all", 34);
+    stub.release("old");
+    old.join().unwrap().unwrap().is_ok();
+    gates[1].raise("all", 34);
+}
+
+#[test]
+fn a_blocking_command_takes_nothing_after_the_new_holder_has_come() {
+    let (server, mut gate) = redis::start_with(redis::setup(redis::RULES));
+    let mut old = Client::holder(&gate, 33);
+    old.send("BLPOP orders:1 0");
+    redis::until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
+    gate.setup.rules = redis::RULES.replace("orders/{id}", "all");
+    gate.reload();
+    gate.raise("all", 34);
+    server.client().ask("RPUSH orders:1 x");
+    says(&old.reply(), &["-FENCED"]);
+    assert_eq!(server.client().ask("LLEN orders:1"), ":1");
+}
+
+#[test]
+fn a_tcp_session_counts_until_its_store_has_closed_it() {
+    let backend = Backend::start(Manners {
+        clings: true,
+        ..Manners::default()
+    });
+    let mut gate = sessions::tcp(BY_TLV).settle_after("10m").start(backend.port);
+    let _old = sessions::session(&gate, "a", 33, b"x");
+    backend.wait_for(0, b"x");
+    gate.setup.rules = BY_TLV.replace("{ proxy_tlv: 0xE0 }", "all");
+    gate.reload();
+    raise_waits(&gate, "all", 34);
+    backend.release();
+    gate.raise("all", 34);
+}
