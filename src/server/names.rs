@@ -108,9 +108,13 @@ impl<'c> Names<'c> {
             let mut successors = (0..self.own.len())
                 .filter(|at| self.is_successor(*at, entry))
                 .peekable();
+            // A removed listener may come back, and then looks for its own entry.
+            let is_removed = own
+                .iter()
+                .all(|own| own.listener != entry.listener && own.port != entry.port);
             !own.contains(entry)
                 && (successors.peek().is_none()
-                    || !forget && successors.any(|at| !self.has_names_of(at, entry)))
+                    || !forget && (is_removed || successors.any(|at| !self.has_names_of(at, entry))))
         });
         // The rest is about requests that this gate doesn't fence. The oldest entries go first.
         let mut room = SPARE_BYTES_MAX;

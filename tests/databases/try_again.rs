@@ -3,8 +3,9 @@
 use crate::databases::client::Client;
 use crate::databases::database::{BLOCKED, Database, insert};
 use crate::databases::proof::with_user;
-use crate::harness::gate::{Gate, PATIENCE, Setup, ask, wait_until};
+use crate::harness::gate::{Gate, PATIENCE, Setup, wait_until};
 use crate::harness::relay::Way;
+use crate::http::all_active::admin;
 
 for_both!(
     committed_write_without_a_fence_is_unknown_if_its_answer_is_lost,
@@ -91,11 +92,8 @@ fn reset_invites_a_retry_only_if_the_transaction_is_surely_aborted(db: &Database
         let _latch = db.lock_latch();
         client.send(&format!("{}; {before} {BLOCKED}", insert(33)));
         db.wait_until_blocked();
-        ask("POST", "/api/v1/fences/reset")
-            .field("Content-Type", "application/json")
-            .body(r#"{"resource":"a","token":"3","reason":"a new lock"}"#)
-            .send(gate.admin)
-            .is_ok();
+        let order = r#"{"resource":"a","token":"3","reason":"a new lock"}"#;
+        admin(&gate, "POST", "fences/reset", order).is_ok();
         db.refuses(client.answer(), reason);
     }
     assert_eq!(db.writes(), [33]);

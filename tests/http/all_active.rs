@@ -50,7 +50,7 @@ pub(super) fn count(etcd: &Etcd, folder: &str) -> i64 {
     etcd.control().count(&format!("{PREFIX}{folder}"))
 }
 
-pub(super) fn admin(gate: &Gate, method: &str, path: &str, body: &str) -> Reply {
+pub fn admin(gate: &Gate, method: &str, path: &str, body: &str) -> Reply {
     let head =
         format!("{method} /api/v1/{path} HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json");
     Conn::open(gate.admin)

@@ -1,6 +1,6 @@
 //! HTTP requests through the gate: which of them pass, which are refused, and which wait.
 
-mod all_active;
+pub mod all_active;
 mod all_active_joins;
 mod bodies;
 mod claims;

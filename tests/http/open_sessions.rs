@@ -362,3 +362,16 @@ fn a_listener_that_comes_back_has_its_old_names_and_their_doubts() {
     put("/b/k", 34).send(port).is_ok();
     raise_waits(&gate, "new", 35);
 }
+
+#[test]
+fn a_listener_gets_its_old_names_back_from_another_one_of_its_store() {
+    let stub = Stub::start();
+    let gate = Setup::default().start(stub.port);
+    let url = format!("http://127.0.0.1:{}", stub.port);
+    let (port, text) = add_listener(&gate, "http", &url, &http_rule("b", "old", ""));
+    put("/b/k", 34).send(port).is_ok();
+    change(&gate, &text, "");
+    reload_ok(&gate);
+    let (port, _) = add_listener(&gate, "http", &url, &http_rule("b", "new", ""));
+    put("/b/k", 33).send(port).is(412, "stale-token");
+}
