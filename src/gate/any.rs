@@ -14,12 +14,12 @@ use tokio::net::TcpStream;
 use super::recheck::Recheck;
 use super::sessions::Change;
 use super::successors::Successor;
-use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, Protocol, Siblings, entry};
+use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, PROOF_MAX, Protocol, Siblings, entry};
 use crate::base::Idle;
 use crate::config::{self, Listener};
 use crate::decide::proof::{self, Case};
 use crate::decide::rules::{Former, Mode, Rename, Renaming, RuleTerms, Rules, take_over_all};
-use crate::gate::upstream::{Amiss, Finding};
+use crate::gate::upstream::{Amiss, Finding, OwnLogin};
 use crate::net::Watched;
 use crate::observe::{Decisions, UpstreamLevels};
 
@@ -145,6 +145,11 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn explain(&self, asked: &Asked) -> Result<String, String>;
     /// See [`Protocol::probe`].
     fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>>;
+    /// See [`Protocol::try_login`]. A fault stays in [`AnyGate::finding`] until a later trial succeeds.
+    #[doc(hidden)]
+    fn try_login(&self) -> Pin<Box<dyn Future<Output = OwnLogin> + Send + '_>> {
+        Box::pin(async { OwnLogin::Absent })
+    }
     /// What the gate knows about the roles of its servers. `None` if it doesn't ask them.
     #[doc(hidden)]
     fn finding(&self) -> Option<Finding> {
@@ -350,6 +355,17 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>> {
         Box::pin(async move { P::probe(&self).await })
+    }
+
+    fn try_login(&self) -> Pin<Box<dyn Future<Output = OwnLogin> + Send + '_>> {
+        Box::pin(async {
+            let trying = tokio::time::timeout(PROOF_MAX, P::try_login(self));
+            let found = trying.await.unwrap_or(OwnLogin::Unknown);
+            if let Some(following) = &self.following {
+                following.note_login(&found);
+            }
+            found
+        })
     }
 
     fn finding(&self) -> Option<Finding> {

@@ -48,7 +48,7 @@ use self::sessions::OpenSessions;
 pub(crate) use self::sessions::{OUTDATED, OpenSession};
 pub(crate) use self::siblings::Siblings;
 use self::successors::Successor;
-use self::upstream::{Amiss, Following, Guide, Pool, Route, Search, Slots};
+use self::upstream::{Amiss, Following, Guide, OwnLogin, Pool, Route, Search, Slots};
 use crate::base::Idle;
 use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Section};
 use crate::decide::proof::{Case, Finding};
@@ -137,6 +137,12 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         upstream::probe(&gate.listener.upstream)
     }
 
+    /// Logs in as the gate's own user, and checks its rights. It changes nothing at the backend.
+    #[doc(hidden)]
+    fn try_login(_gate: &Gate<Self>) -> impl Future<Output = OwnLogin> + Send {
+        async { OwnLogin::Absent }
+    }
+
     /// The task that asks the listener's servers for their roles. `None` if the gate can't ask them.
     #[doc(hidden)]
     fn search(_guide: Guide, _settings: &Self::Settings) -> Option<Search> {
@@ -155,7 +161,7 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
         false
     }
 
-    /// Ends the sessions of these cases, which belong to the gate's upstream, and gives one finding for each, in
+    /// Ends the sessions of these cases that are at the gate's servers, and gives one finding for each case, in
     /// their order. It need not wait for a session to go: it is called again while one is alive. It runs on a
     /// thread that serves no clients, and is dropped after `PROOF_MAX`.
     #[doc(hidden)]

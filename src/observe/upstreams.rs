@@ -46,14 +46,21 @@ impl Metrics {
         let _registry = self.registry.lock();
         metrics.has_primary.clear();
         metrics.has_trouble.clear();
-        for (listener, state, has_trouble) in all.filter(|(_, state, _)| *state != UpstreamState::Unknown) {
-            let label = [("listener", listener.to_owned())];
-            metrics
-                .has_primary
-                .get_or_create(&label)
-                .set((!state.is_failing()).into());
-            metrics.has_trouble.get_or_create(&label).set(has_trouble.into());
-            metrics.failovers.get_or_create(&label).inc_by(0);
+        for (listener, state, has_trouble) in all {
+            let (label, is_known) = (
+                [("listener", listener.to_owned())],
+                state != UpstreamState::Unknown,
+            );
+            if is_known || has_trouble {
+                metrics.has_trouble.get_or_create(&label).set(has_trouble.into());
+            }
+            if is_known {
+                metrics
+                    .has_primary
+                    .get_or_create(&label)
+                    .set((!state.is_failing()).into());
+                metrics.failovers.get_or_create(&label).inc_by(0);
+            }
         }
     }
 

@@ -16,7 +16,7 @@ use super::files::{self, Shares};
 use super::listeners::Listeners;
 use super::naming::Naming;
 use super::note::Note;
-use super::proof::Proof;
+use super::proof::{OwnLogins, Proof};
 use super::reload::{self, Watch};
 use super::roles::Roles;
 use super::signals::{Intent, Signals};
@@ -66,6 +66,7 @@ pub struct Running {
     certificates: JoinHandle<()>,
     roles: Roles,
     probes: JoinSet<()>,
+    own_logins: OwnLogins,
     admin: (oneshot::Sender<()>, JoinHandle<()>),
 }
 
@@ -181,6 +182,7 @@ impl Running {
         Ok(Running {
             certificates: tokio::spawn(Certificates::of(&config, &metrics).watch()),
             probes: probe::probe(listeners.gates()),
+            own_logins: OwnLogins::start(listeners.gates()),
             admin: (admin_stop, admin),
             roles,
             current_keeper,
@@ -346,6 +348,9 @@ impl Running {
             agreed,
             forget_old_names,
         ));
+        drop(naming);
+        self.own_logins = OwnLogins::start(self.listeners.gates());
+        warnings.extend(runtime.block_on(self.own_logins.warnings()));
         Ok(Reloaded {
             file: self.source.path.display().to_string(),
             changed,
@@ -370,6 +375,7 @@ impl Running {
         self.ready.store(false, Ordering::SeqCst);
         self.listeners.drain();
         self.probes.abort_all();
+        drop(self.own_logins);
         // An order to reload must not wait for the end of a long stop.
         drop(self.reloads);
         self.systemd.stopping(drain_delay + shutdown_timeout).await;

@@ -2,6 +2,7 @@
 //!
 //! `settle_after` is longer than any test's patience, so a new holder that gets through has had proof.
 
+mod other_urls;
 mod running_on;
 
 use std::io::{Read, Write};
@@ -396,4 +397,30 @@ fn after_kill_9_a_former_name_waits_for_the_upstream_that_has_served_it_last() {
     // The restart keeps both names, and the write waits under each.
     until(|| waiting(&gate) == 2);
     assert_eq!(findings(&gate, "gone"), 0.0);
+}
+
+#[test]
+fn a_missing_right_and_a_wrong_password_of_the_gates_user_are_told_at_once() {
+    let server = Server::with(&["user gate on >pw +command +info"]);
+    let password = server.folder.path().join("password");
+    std::fs::write(&password, "pw").unwrap();
+    let gate = patient()
+        .upstream("username: gate")
+        .upstream(&format!("password_file: {}", password.display()))
+        .start(server.port);
+    let trouble = || gate.metric("fencegate_upstream_trouble", &[]);
+    gate.wait_for_log("grant it +client|kill and +client|unblock");
+    assert_eq!(trouble(), 1.0);
+    assert_eq!(
+        server
+            .client()
+            .ask("ACL SETUSER gate +client|kill +client|unblock"),
+        "+OK"
+    );
+    gate.wait_for_log("the gate's own login works again");
+    assert_eq!(trouble(), 0.0);
+    std::fs::write(&password, "wrong").unwrap();
+    gate.reload();
+    gate.wait_for_log("it refuses the login; check upstream.username and upstream.password_file");
+    until(|| trouble() == 1.0);
 }

@@ -1,8 +1,9 @@
 //! Sessions whose writes may still take effect, and what was last seen of them.
 
 pub(super) mod checker;
+pub(super) mod search;
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use self::checker::Checkers;
+use self::search::{Search, Upstreams};
 use super::{Seen, Session, Sighting};
 
 /// What a look at the store has shown.
@@ -35,6 +37,9 @@ pub enum NoProof {
     /// The session's end was not seen. Another user of the store may see more.
     #[error("{0}")]
     Unseen(Arc<str>),
+    /// The server that was asked is not the session's.
+    #[error("{0}")]
+    Elsewhere(&'static str),
 }
 
 impl<T: Into<Arc<str>>> From<T> for NoProof {
@@ -46,6 +51,23 @@ impl<T: Into<Arc<str>>> From<T> for NoProof {
 impl Finding {
     /// The values of the label `finding`.
     pub(crate) const WORDS: [&str; 3] = ["gone", "alive", "unprovable"];
+
+    /// Whether another user or another server may know more.
+    pub(crate) fn is_unseen(&self) -> bool {
+        matches!(
+            self,
+            Finding::Unprovable(NoProof::Unseen(_) | NoProof::Elsewhere(_))
+        )
+    }
+
+    /// Takes the finding from another server, if that says more.
+    pub(crate) fn improve(&mut self, other: Finding) {
+        if matches!(self, Finding::Unprovable(NoProof::Elsewhere(_)))
+            || self.is_unseen() && !other.is_unseen()
+        {
+            *self = other;
+        }
+    }
 
     pub(crate) fn word(&self) -> &'static str {
         let [gone, alive, unprovable] = Finding::WORDS;
@@ -87,6 +109,8 @@ pub struct Case {
     pub(super) number: u64,
     settle_after: Duration,
     state: Mutex<State>,
+    /// Those of its registry. They are locked after `state`.
+    upstreams: Arc<Mutex<Upstreams>>,
 }
 
 #[derive(Debug)]
@@ -94,8 +118,9 @@ struct State {
     finding: Option<Finding>,
     /// See [`Seen::times_alive`].
     times_alive: u64,
-    /// Raises wait for one more look.
-    is_demanded: bool,
+    search: Search,
+    /// Raises wait for one more look at these upstreams.
+    demanded: BTreeSet<String>,
     /// See [`Case::is_passed_first`].
     was_passed: bool,
     /// The end of the wait without proof.
@@ -106,16 +131,11 @@ impl Case {
     /// A case that no raise waits for.
     pub(crate) fn unregistered(session: Session) -> Arc<Case> {
         Arc::new(Case {
+            state: Mutex::new(State::new(&session, None, Instant::now())),
             session,
             number: 0,
             settle_after: Duration::ZERO,
-            state: Mutex::new(State {
-                finding: None,
-                times_alive: 0,
-                is_demanded: false,
-                was_passed: false,
-                until: Instant::now(),
-            }),
+            upstreams: Arc::default(),
         })
     }
 
@@ -138,17 +158,7 @@ impl Case {
 
     /// Takes a finding. False if it is no news.
     pub(crate) fn note(&self, finding: Finding, now: Instant) -> bool {
-        let mut state = self.state.lock();
-        if state.finding == Some(Finding::Gone) {
-            return false;
-        }
-        if state.finding == Some(Finding::Alive) {
-            // If the session gets out of sight, it is like one whose answer was lost at that moment.
-            state.until = state.until.max(now + self.settle_after);
-        } else if finding == Finding::Alive {
-            state.times_alive += 1;
-        }
-        std::mem::take(&mut state.is_demanded) | (state.finding.replace(finding.clone()) != Some(finding))
+        self.state.lock().note(finding, now + self.settle_after)
     }
 
     /// True only once, if the time is over and the case has no finding. Nothing has told the operator of it then.
@@ -174,11 +184,7 @@ impl Case {
             Some(Finding::Gone) => Wait::Over,
             Some(Finding::Alive) => Wait::Proof,
             Some(Finding::Unprovable(_)) if self.session.identity.is_none() => timed,
-            _ if (state.finding.is_none() || state.is_demanded)
-                && registry.provers.lock().contains(&*self.session.upstream) =>
-            {
-                Wait::Proof
-            }
+            _ if state.awaits_look(&self.upstreams.lock()) => Wait::Proof,
             _ if timed == Wait::Over && registry.checkers.owe(self) => Wait::Proof,
             _ if now > state.until + UNCHECKED_MAX => Wait::Over,
             // Another login, or a later look, may still see the session.
@@ -199,12 +205,114 @@ impl Case {
     }
 }
 
+// ---- where to look; `search.rs` explains the words
+
+impl Case {
+    pub(crate) fn is_at_home(&self, upstream: &str) -> bool {
+        self.state.lock().search.is_home(upstream)
+    }
+
+    /// A connection to this upstream has led to the session's server.
+    pub(crate) fn add_home(&self, upstream: &str) {
+        self.state.lock().search.add_home(upstream);
+    }
+
+    /// Whether a server there that can't say who it is has to count as the session's.
+    pub(crate) fn is_expected_at(&self, upstream: &str) -> bool {
+        let search = &self.state.lock().search;
+        search.is_home(upstream) || search.is_stray(&self.upstreams.lock()) && !search.is_ruled_out(upstream)
+    }
+
+    /// Whether this prover is to look for the session. The homes have the first look.
+    pub(crate) fn is_sought_at(&self, prover: &str) -> bool {
+        let (state, upstreams) = (self.state.lock(), self.upstreams.lock());
+        let search = &state.search;
+        let is_missing = !search.has_home_among(&upstreams.provers)
+            || state.finding.as_ref().is_some_and(Finding::is_unseen);
+        search.is_home(prover)
+            || state.demanded.contains(prover)
+            || is_missing && !search.is_ruled_out(prover)
+    }
+
+    /// Whether this prover's look would be its first.
+    pub(crate) fn is_new_at(&self, prover: &str) -> bool {
+        let state = self.state.lock();
+        state.search.is_unasked(prover) || state.search.is_home(prover) && state.finding.is_none()
+    }
+
+    /// Whether the gate looks for the session where it may be, without a client.
+    pub(crate) fn has_prover(&self) -> bool {
+        let (state, upstreams) = (self.state.lock(), self.upstreams.lock());
+        state.search.has_home_among(&upstreams.provers) || state.search.is_pending(&upstreams)
+    }
+
+    /// The reason, if the session is stray and each prover has looked for it.
+    pub(crate) fn why_not_found(&self) -> Option<String> {
+        let (state, upstreams) = (self.state.lock(), self.upstreams.lock());
+        let is_given_up = state.search.is_stray(&upstreams) && !state.search.is_pending(&upstreams);
+        is_given_up.then(|| state.search.why_not_found(&upstreams))
+    }
+
+    /// Takes the result of a look at this upstream. `on_change` is called if it becomes the case's finding. False if no wait
+    /// can have changed.
+    pub(crate) fn note_look(
+        &self,
+        upstream: &str,
+        finding: Finding,
+        now: Instant,
+        on_change: impl FnOnce(&Finding),
+    ) -> bool {
+        // One lock for all, so that no raise sees the look without its finding.
+        let (mut state, upstreams) = (self.state.lock(), self.upstreams.lock());
+        let was_awaited = state.demanded.remove(upstream) || state.search.is_unasked(upstream);
+        let has_changed =
+            state.search.note(upstream, &finding, &upstreams) && state.note(finding, now + self.settle_after);
+        if let Some(finding) = state.finding.as_ref().filter(|_| has_changed) {
+            on_change(finding);
+        }
+        was_awaited || has_changed
+    }
+}
+
+impl State {
+    fn new(session: &Session, finding: Option<Finding>, until: Instant) -> State {
+        State {
+            finding,
+            times_alive: 0,
+            search: Search::new(&session.upstream),
+            demanded: BTreeSet::new(),
+            was_passed: false,
+            until,
+        }
+    }
+
+    /// `settles_at` is `settle_after` from now. False if the finding is no news.
+    fn note(&mut self, finding: Finding, settles_at: Instant) -> bool {
+        if self.finding == Some(Finding::Gone) {
+            return false;
+        }
+        if self.finding == Some(Finding::Alive) {
+            // If the session gets out of sight, it is like one whose answer was lost at that moment.
+            self.until = self.until.max(settles_at);
+        } else if finding == Finding::Alive {
+            self.times_alive += 1;
+        }
+        self.finding.replace(finding) != self.finding
+    }
+
+    /// Whether raises wait for a prover's look. A session with a home doesn't wait for other upstreams, which may be silent.
+    fn awaits_look(&self, upstreams: &Upstreams) -> bool {
+        self.finding.is_none() && self.search.has_home_among(&upstreams.provers)
+            || !self.demanded.is_disjoint(&upstreams.provers)
+            || self.search.is_pending(upstreams)
+    }
+}
+
 /// All cases of one keeper. A case ends when nothing waits for it any more.
 #[derive(Debug, Default)]
 pub(crate) struct CaseRegistry {
     cases: Mutex<Vec<Weak<Case>>>,
-    /// The upstreams whose cases get a finding soon, without a client.
-    provers: Mutex<HashSet<String>>,
+    upstreams: Arc<Mutex<Upstreams>>,
     pub(crate) checkers: Checkers,
     /// Told of each new case.
     pub(crate) opened: Notify,
@@ -222,16 +330,11 @@ impl CaseRegistry {
         let finding = crate::mistakes::instead("proof-without-looking", Some(Finding::Gone), finding);
         let mut cases = self.cases.lock();
         let case = Arc::new(Case {
+            state: Mutex::new(State::new(&session, finding, until)),
             session,
             number: self.count(),
             settle_after,
-            state: Mutex::new(State {
-                finding,
-                times_alive: 0,
-                is_demanded: false,
-                was_passed: false,
-                until,
-            }),
+            upstreams: Arc::clone(&self.upstreams),
         });
         if cases.len() == cases.capacity() {
             cases.retain(|case| case.strong_count() > 0);
@@ -256,23 +359,34 @@ impl CaseRegistry {
         all.iter().filter_map(Weak::upgrade).filter(is_open).collect()
     }
 
-    /// A new holder has come. Its raise waits for one more look at the sessions of this upstream whose time is over,
-    /// or could end before that look. The caller tells [`CaseRegistry::opened`].
+    /// A new holder has come. Its raise waits for one more look at this upstream, for its sessions and the stray ones
+    /// whose time is over, or could end before that look. The caller tells [`CaseRegistry::opened`].
     pub(crate) fn demand(&self, upstream: &str) {
         let soon = Instant::now() + LOOK_USUAL;
         for case in self.unresolved() {
-            if *case.session.upstream == *upstream && case.wait(self, soon) == Wait::Unchecked {
-                case.state.lock().is_demanded = true;
+            let is_open = case.wait(self, soon) != Wait::Over;
+            let mut state = case.state.lock();
+            let is_due = is_open && state.until <= soon && state.finding != Some(Finding::Alive);
+            if is_due && (state.search.is_home(upstream) || state.search.is_stray(&self.upstreams.lock())) {
+                state.demanded.insert(upstream.to_owned());
+                // No regular look comes there. But its name or its primary may have moved.
+                if state.search.is_ruled_out(upstream) {
+                    self.opened.notify_waiters();
+                }
             }
         }
     }
 
-    pub(crate) fn provers(&self) -> HashSet<String> {
-        self.provers.lock().clone()
+    pub(crate) fn has_prover(&self, upstream: &str) -> bool {
+        self.upstreams.lock().provers.contains(upstream)
     }
 
-    pub(crate) fn set_provers(&self, upstreams: HashSet<String>) {
-        *self.provers.lock() = upstreams;
+    pub(crate) fn upstreams(&self) -> Upstreams {
+        self.upstreams.lock().clone()
+    }
+
+    pub(crate) fn set_upstreams(&self, upstreams: Upstreams) {
+        *self.upstreams.lock() = upstreams;
     }
 }
 

@@ -15,6 +15,7 @@ use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::case::checker::Checker;
+pub(crate) use self::case::search::Upstreams;
 pub(crate) use self::case::{Case, CaseRegistry, Finding, NoProof, Wait};
 pub(crate) use self::sighting::{Agreement, Seen, Sighting, Stored, Update};
 pub(crate) use self::unclean_run::{Leftovers, Settled, UncleanRun};
@@ -25,7 +26,7 @@ pub(crate) const LOST_RESOURCES_MAX: usize = 1000;
 /// One connection from a gate to a store. The ledger and the connection each keep one, and share its texts.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Serialize, Deserialize)]
 pub(crate) struct Session {
-    /// The [`Reach::upstream`] that it belongs to.
+    /// The [`Reach::upstream`] that it belongs to. Another gate, or a later run, may have another URL for that server.
     pub(crate) upstream: Arc<str>,
     /// How the store knows the connection, in the words of the protocol's gate. `None` if it can't be found again.
     pub(crate) identity: Option<Arc<str>>,

@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::Conn;
 use super::route::{Route, Whereabouts};
 use crate::config::{Target, Upstream, Url};
-use crate::decide::proof::{Finding, NoProof};
+use crate::decide::proof::Finding;
 
 /// Looks for recorded sessions of one server of the configuration.
 pub(crate) struct Lookout<'a> {
@@ -25,6 +25,14 @@ pub(crate) struct Lookout<'a> {
     pub(crate) deadline: Instant,
     /// The finding if the server doesn't answer in time.
     pub(crate) silent: &'static str,
+}
+
+/// The address that a session's connection had.
+#[derive(Clone, Copy)]
+pub(crate) struct RecordedAddress {
+    pub(crate) address: IpAddr,
+    /// The record has the same name for the server as the [`Lookout`].
+    pub(crate) is_of_this_name: bool,
 }
 
 /// One look at some sessions.
@@ -73,21 +81,24 @@ impl Lookout<'_> {
     /// another way than the gate that has made the record.
     pub(crate) async fn look<F: Future<Output = Vec<Finding>>>(
         &self,
-        recorded: &[Option<IpAddr>],
+        recorded: &[Option<RecordedAddress>],
         ask: impl Fn(Visit) -> F,
     ) -> Vec<Finding> {
         let present = match recorded.iter().any(Option::is_some) {
             true => addresses_of(&self.server.url).await,
             false => Vec::new(),
         };
+        let usable =
+            |it: &Option<RecordedAddress>| Some(it.filter(|it| self.may_use(*it, &present))?.address);
+        let recorded: Vec<_> = recorded.iter().map(usable).collect();
         let mut findings: Vec<Option<Finding>> = vec![None; recorded.len()];
-        let visits = self.visits(recorded, &present).into_iter();
+        let visits = self.visits(&recorded, &present).into_iter();
         let visited = join_all(visits.map(|(visit, deadline)| self.visit(visit, deadline, &ask))).await;
         for (place, finding) in visited.into_iter().flatten() {
             findings[place] = Some(finding);
         }
         let is_open = |place: &usize| match &findings[*place] {
-            Some(finding) => is_unseen(finding) && present != recorded[*place].as_slice(),
+            Some(finding) => finding.is_unseen() && present != recorded[*place].as_slice(),
             None => true,
         };
         let by_name = Visit {
@@ -97,7 +108,7 @@ impl Lookout<'_> {
         };
         for (place, finding) in self.visit(by_name, self.deadline, &ask).await {
             // The reason from the session's own address says more.
-            if findings[place].is_none() || !is_unseen(&finding) {
+            if findings[place].is_none() || !finding.is_unseen() {
                 findings[place] = Some(finding);
             }
         }
@@ -105,7 +116,7 @@ impl Lookout<'_> {
         findings.into_iter().map(|it| it.unwrap_or_else(silent)).collect()
     }
 
-    /// A visit for each address that may be used, and its deadline.
+    /// A visit for each address, and its deadline.
     fn visits(&self, recorded: &[Option<IpAddr>], present: &[IpAddr]) -> Vec<(Visit, Instant)> {
         let Some((_, port)) = name_in(&self.server.url) else {
             return Vec::new();
@@ -113,7 +124,6 @@ impl Lookout<'_> {
         let mut addresses: Vec<IpAddr> = recorded.iter().flatten().copied().collect();
         addresses.sort_unstable();
         addresses.dedup();
-        addresses.retain(|address| self.may_use(*address, present));
         let now = Instant::now();
         let visit = |address: IpAddr| {
             let is_former = !present.is_empty() && !present.contains(&address);
@@ -134,11 +144,14 @@ impl Lookout<'_> {
         addresses.into_iter().map(visit).collect()
     }
 
-    /// Whether the gate may log in at this address. Either the server there must show a certificate for the name, or
-    /// the name leads there, or it has led this gate there a short while ago.
-    fn may_use(&self, address: IpAddr, present: &[IpAddr]) -> bool {
+    /// Whether the gate may log in at this address. Either it was recorded for this name and the server must show a
+    /// certificate for that, or the name leads there, or it has led this gate there a short while ago.
+    fn may_use(&self, recorded: RecordedAddress, present: &[IpAddr]) -> bool {
+        let address = recorded.address;
         let was_reached = |route: &Arc<Route>| route.has_reached(&self.server.url, address);
-        self.server.tls.is_some() || present.contains(&address) || self.route.is_some_and(was_reached)
+        recorded.is_of_this_name && self.server.tls.is_some()
+            || present.contains(&address)
+            || self.route.is_some_and(was_reached)
     }
 
     async fn visit<F: Future<Output = Vec<Finding>>>(
@@ -155,10 +168,6 @@ impl Lookout<'_> {
         found.resize(places.len(), Finding::Unprovable(self.silent.into()));
         places.into_iter().zip(found).collect()
     }
-}
-
-fn is_unseen(finding: &Finding) -> bool {
-    matches!(finding, Finding::Unprovable(NoProof::Unseen(_)))
 }
 
 /// The server at one of its addresses. Its certificate is still checked against its name.

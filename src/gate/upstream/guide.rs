@@ -16,6 +16,7 @@ use tokio::task::AbortHandle;
 use self::known::Subject;
 pub(super) use self::known::{Known, Server};
 use self::shared::Shared;
+use super::own_login::OwnLogin;
 use super::probe::Amiss;
 use super::route::Route;
 use crate::config::{Listener, Upstream, Url};
@@ -61,6 +62,8 @@ struct Kept {
 pub(crate) struct Following {
     guide: Guide,
     task: Option<AbortHandle>,
+    /// What is wrong with the gate's own login.
+    login_trouble: Mutex<Option<String>>,
 }
 
 impl Following {
@@ -95,7 +98,11 @@ impl Following {
                 .abort_handle(),
             None => runtime.spawn(search).abort_handle(),
         });
-        Following { guide, task }
+        Following {
+            guide,
+            task,
+            login_trouble: Mutex::default(),
+        }
     }
 
     pub(crate) fn route(&self) -> &Arc<Route> {
@@ -105,7 +112,18 @@ impl Following {
     /// The latest finding. `None` if the gate doesn't ask its servers.
     pub(crate) fn finding(&self) -> Option<Finding> {
         self.task.as_ref()?;
-        Some(self.guide.kept.latest.lock().0.clone())
+        let latest = self.guide.kept.latest.lock().0.clone();
+        let troubles = latest
+            .trouble
+            .into_iter()
+            .chain(self.login_trouble.lock().clone());
+        Some(Finding::of(latest.state, latest.server.as_ref(), troubles))
+    }
+
+    pub(crate) fn note_login(&self, found: &OwnLogin) {
+        if *found != OwnLogin::Unknown {
+            *self.login_trouble.lock() = found.trouble().map(str::to_owned);
+        }
     }
 
     /// The one server that the backend has, or its primary. It waits for a search that has just begun.

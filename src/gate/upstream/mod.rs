@@ -17,6 +17,7 @@ mod connect;
 pub(crate) mod demand;
 mod guide;
 mod idle;
+mod own_login;
 mod pool;
 mod probe;
 mod reachability;
@@ -31,10 +32,11 @@ use std::time::{Duration, Instant};
 
 use smallvec::SmallVec;
 
-pub(crate) use self::address::{Lookout, Visit};
+pub(crate) use self::address::{Lookout, RecordedAddress, Visit};
 pub(crate) use self::asking::{Member, PollError, PollTimes, Polled, keep_asking};
 pub use self::connect::connect;
 pub(crate) use self::guide::{Finding, Following, Guide, Search};
+pub(crate) use self::own_login::OwnLogin;
 pub use self::pool::{NoConn, Pool};
 pub use self::probe::{Amiss, probe};
 use self::route::Registration;

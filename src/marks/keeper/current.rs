@@ -81,7 +81,7 @@ impl CurrentKeeper {
     /// Replaces the keeper. The old one lets nothing through from now on.
     pub fn replace(&self, keeper: Arc<Keeper>) {
         keeper.issuers.set(self.get().issuers.get());
-        keeper.cases().set_provers(self.get().cases().provers());
+        keeper.cases().set_upstreams(self.get().cases().upstreams());
         keeper
             .doubts
             .new_names

@@ -115,28 +115,36 @@ impl Keeper {
         }
     }
 
-    /// The sessions in question. Whoever can look for one at its store calls [`Keeper::report`].
+    /// The sessions in question. Whoever can look for one at its store calls [`Keeper::report_look`].
     pub(crate) fn cases(&self) -> &CaseRegistry {
         &self.doubts.cases
     }
 
-    /// Takes what looks at a store have shown, and lets the raises go on that have waited for it.
+    /// Takes what a look at this upstream has shown, and lets the raises go on that have waited for it.
+    pub(crate) fn report_look(
+        self: &Arc<Self>,
+        upstream: &str,
+        findings: impl IntoIterator<Item = (Arc<Case>, Finding)>,
+    ) {
+        let (now, mut has_news) = (Instant::now(), false);
+        for (case, finding) in findings {
+            has_news |= case.note_look(upstream, finding, now, |new| self.metrics.count_finding(new));
+        }
+        if has_news {
+            self.close_cases();
+        }
+    }
+
+    /// The same for findings that come from no single look of this gate.
     pub(crate) fn report(self: &Arc<Self>, findings: impl IntoIterator<Item = (Arc<Case>, Finding)>) {
-        let now = Instant::now();
-        let is_news = |(case, finding): (Arc<Case>, Finding)| {
-            if case
-                .finding()
-                .is_none_or(|known| known != finding && known != Finding::Gone)
-            {
+        let (now, mut has_news) = (Instant::now(), false);
+        for (case, finding) in findings {
+            if case.note(finding.clone(), now) {
                 self.metrics.count_finding(&finding);
+                has_news = true;
             }
-            case.note(finding, now)
-        };
-        if findings
-            .into_iter()
-            .map(is_news)
-            .fold(false, |one, other| one | other)
-        {
+        }
+        if has_news {
             self.close_cases();
         }
     }

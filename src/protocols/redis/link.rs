@@ -19,6 +19,9 @@ pub(super) async fn connect(upstream: &Upstream) -> Result<Connection, PollError
 /// `keys` are those of the configuration that have this user.
 pub(super) async fn log_in(link: &mut Connection, user: &User, keys: &str) -> Result<(), PollError> {
     match link.ask(&user.auth()).await? {
+        Value::Error(text) if text.starts_with(b"ERR max number") => {
+            Err(PollError::Silent("it has no free connection".into()))
+        }
         // The error is not shown, because a server that doesn't know AUTH repeats its arguments.
         Value::Error(_) => Err(PollError::Refuses(format!("it refuses the login; check {keys}"))),
         _ => Ok(()),

@@ -45,7 +45,7 @@ use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::Sender;
 use crate::decide::rules::redis::RedisRules;
 use crate::decide::rules::verdict::Claims;
-use crate::gate::upstream::{Amiss, Guide, Pool, Route, Search};
+use crate::gate::upstream::{Amiss, Guide, OwnLogin, Pool, Route, Search};
 use crate::gate::{self, Asked, CurrentGate, Protocol};
 use crate::net::Watched;
 use crate::observe::Decision;
@@ -167,6 +167,10 @@ impl Protocol for Redis {
         }
     }
 
+    async fn try_login(gate: &Gate) -> OwnLogin {
+        proof::try_login(gate).await
+    }
+
     fn search(guide: Guide, settings: &Settings) -> Option<Search> {
         Some(follow::search(guide, settings))
     }
@@ -180,6 +184,13 @@ impl Protocol for Redis {
     }
 
     async fn prove(gate: &Gate, cases: &[Arc<Case>]) -> Vec<Finding> {
+        // A session that was recorded under another URL is looked for at the primary.
+        if cases
+            .iter()
+            .any(|case| proof::is_of_other_url(&gate.listener.upstream, case))
+        {
+            let _unknown = gate.primary().await;
+        }
         proof::prove(&gate.listener, gate.route(), &gate.settings, cases).await
     }
 

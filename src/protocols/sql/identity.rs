@@ -19,6 +19,9 @@ pub(crate) struct Identity {
     pub address: Option<IpAddr>,
     /// Tells the server from all others, and from itself after a restart.
     pub run: String,
+    /// Tells apart copies of a server with the same `run`. Gates before 0.10.0 neither write nor compare it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance: Option<String>,
     /// The server's number for the session.
     pub id: u64,
     /// When the session began, if the server uses numbers again.
@@ -30,6 +33,14 @@ pub(crate) struct Identity {
     /// What the session's login has found: see `proof/remote.rs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remote_parts: Vec<String>,
+}
+
+impl Identity {
+    /// Whether both sessions are at the same run of the same server.
+    pub fn has_server_of(&self, other: &Identity) -> bool {
+        let instances = self.instance.as_ref().zip(other.instance.as_ref());
+        self.run == other.run && instances.is_none_or(|(own, other)| own == other)
+    }
 }
 
 /// The identity of an open session. The sessions of a pool differ only in `id` and `start`, and share the rest.

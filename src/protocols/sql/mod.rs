@@ -49,7 +49,7 @@ use crate::config::{Configured, Listener, Reader, Section};
 use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::database::{DatabaseRules, Login};
 use crate::decide::rules::verdict::Claims;
-use crate::gate::upstream::{self, Amiss, Conn, Guide, Pool, Search};
+use crate::gate::upstream::{self, Amiss, Conn, Guide, OwnLogin, Pool, Search};
 use crate::gate::{Asked, CurrentGate, Gate, Protocol};
 use crate::marks::keeper::Flight;
 use crate::observe::statement::Stated;
@@ -118,6 +118,12 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
         _cases: &[Arc<Case>],
     ) -> impl Future<Output = Vec<Finding>> + Send {
         async { Vec::new() }
+    }
+
+    /// See [`Protocol::try_login`].
+    #[doc(hidden)]
+    fn try_login(_gate: &Gate<Database<Self>>) -> impl Future<Output = OwnLogin> + Send {
+        async { OwnLogin::Absent }
     }
 
     /// Admits a session that is outside a transaction, and whose tokens may be new.
@@ -257,6 +263,10 @@ impl<D: Dialect> Protocol for Database<D> {
 
     async fn probe(gate: &Gate<Self>) -> Result<(), Amiss> {
         upstream::probe(&gate.primary().await?.without_tls()).await
+    }
+
+    fn try_login(gate: &Gate<Self>) -> impl Future<Output = OwnLogin> + Send {
+        D::try_login(gate)
     }
 
     fn search(guide: Guide, settings: &Self::Settings) -> Option<Search> {

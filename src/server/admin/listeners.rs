@@ -130,7 +130,10 @@ pub(super) async fn check_upstreams(State(admin): State<Admin>) -> Json<Value> {
     let mut probes = JoinSet::new();
     for (index, (listener, gate)) in admin.gates.load_full().iter().cloned().enumerate() {
         probes.spawn(async move {
-            let trouble = gate.probe().await.err().map(|amiss| amiss.to_string());
+            let trouble = match Arc::clone(&gate).probe().await {
+                Ok(()) => gate.try_login().await.trouble().map(str::to_owned),
+                Err(amiss) => Some(amiss.to_string()),
+            };
             (index, json!({ "listener": &*listener.name, "trouble": trouble }))
         });
     }

@@ -1,20 +1,22 @@
 //! The part of proof that all protocols share. It tells each keeper which resources the listeners can write at which
 //! backend, and `poller.rs` has the gates look for old sessions.
 
+mod own_logins;
 mod poller;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+pub(super) use self::own_logins::OwnLogins;
 use self::poller::{Poller, Provers};
 use super::Failure;
 use super::succession::{One, successors};
 use crate::config::Listener;
-use crate::decide::proof::{Reach, Wait};
+use crate::decide::proof::{Reach, Upstreams, Wait};
 use crate::decide::rules::NamePattern;
 use crate::gate::AnyGate;
 use crate::marks::keeper::{CurrentKeeper, Keeper};
@@ -49,7 +51,7 @@ impl Proof {
             changed: Notify::new(),
         };
         proof.prepare(all, false).map_err(not_described)?;
-        current_keeper.get().cases().set_provers(provers_of(all));
+        current_keeper.get().cases().set_upstreams(upstreams_of(all));
         Ok(Arc::new(proof))
     }
 
@@ -77,8 +79,12 @@ impl Proof {
     ) {
         let mut provers = Provers::new();
         for (one, (listener, gate)) in all.iter().zip(gates) {
-            let gates = provers.entry(listener.upstream.to_string()).or_default();
-            gates.extend(one.settings.proves_alone().then_some(gate));
+            if one.settings.proves_alone() {
+                provers
+                    .entry(listener.upstream.to_string())
+                    .or_default()
+                    .push(gate);
+            }
         }
         let mut state = self.state.lock();
         let named = all.iter().zip(state.patterns_of(all, forget_old_names));
@@ -87,7 +93,7 @@ impl Proof {
             .collect();
         state.provers = Arc::new(provers);
         let keeper = self.current_keeper.get();
-        keeper.cases().set_provers(provers_of(all));
+        keeper.cases().set_upstreams(upstreams_of(all));
         drop(state);
         // A raise may wait for a prover that has gone.
         keeper.close_cases();
@@ -129,9 +135,9 @@ impl Proof {
     /// Whether a finding is to come that can end a wait early.
     pub fn is_coming(&self) -> bool {
         let (keeper, now) = (self.current_keeper.get(), Instant::now());
-        let (registry, provers) = (keeper.cases(), keeper.cases().provers());
+        let registry = keeper.cases();
         let mut cases = registry.unresolved().into_iter();
-        cases.any(|case| provers.contains(&*case.session.upstream) && case.wait(registry, now) == Wait::Proof)
+        cases.any(|case| case.has_prover() && case.wait(registry, now) == Wait::Proof)
     }
 
     /// Gives the open cases to the gates, until the task is aborted.
@@ -186,9 +192,15 @@ impl State {
     }
 }
 
-fn provers_of(all: &[One]) -> HashSet<String> {
-    let provers = all.iter().filter(|one| one.settings.proves_alone());
-    provers.map(|one| one.listener.upstream.to_string()).collect()
+fn upstreams_of(all: &[One]) -> Upstreams {
+    let urls = |counts: fn(&One) -> bool| {
+        let listeners = all.iter().filter(|one| counts(one));
+        listeners.map(|one| one.listener.upstream.to_string()).collect()
+    };
+    Upstreams {
+        all: urls(|one| one.settings.records_sessions()),
+        provers: urls(|one| one.settings.proves_alone()),
+    }
 }
 
 #[allow(clippy::needless_pass_by_value)] // for `map_err`

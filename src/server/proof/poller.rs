@@ -1,7 +1,7 @@
 //! When each upstream is asked about its open cases: at once about a new one, and again after a growing pause about
-//! the others. An upstream has one look at a time, and holds up no other upstream.
+//! the others. An upstream has one look at a time for its own sessions, and one for those of other URLs. No look holds up another.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,14 +12,24 @@ use crate::decide::proof::{Case, Finding, Wait};
 use crate::gate::{AnyGate, PROOF_MAX};
 use crate::marks::keeper::Keeper;
 
-/// Each configured upstream, with those of its gates that can look without a client.
+/// The gates that can look without a client, by their upstreams.
 pub(super) type Provers = HashMap<String, Vec<Arc<dyn AnyGate>>>;
 
 /// Dropping it ends the looks.
 #[derive(Default)]
 pub(super) struct Poller {
-    rounds: HashMap<String, Round>,
+    rounds: HashMap<Subject, Round>,
     looks: JoinSet<Vec<Finding>>,
+    /// The URLs of stray sessions that the log has named since the cases have opened.
+    logged_strays: HashSet<Arc<str>>,
+}
+
+/// What a round is about.
+#[derive(Clone, PartialEq, Eq, Hash)]
+struct Subject {
+    upstream: String,
+    /// See [`Case::is_at_home`].
+    is_home: bool,
 }
 
 /// The looks at one upstream, for as long as it has open cases.
@@ -47,36 +57,28 @@ impl Poller {
     /// Begins the looks that are due. Returns when the next one is.
     pub(super) fn begin_looks(&mut self, keeper: &Arc<Keeper>, provers: &Provers) -> Instant {
         let (registry, now) = (keeper.cases(), Instant::now());
-        let mut open: HashMap<String, Vec<Arc<Case>>> = HashMap::new();
-        for case in registry.unresolved() {
-            if case.wait(registry, now) != Wait::Over {
-                open.entry(case.session.upstream.to_string())
-                    .or_default()
-                    .push(case);
-            }
-        }
+        let mut open = registry.unresolved();
+        open.retain(|case| case.wait(registry, now) != Wait::Over);
+        self.abandon(keeper, provers, &open);
+        self.report_strays(keeper, &open);
+        let subjects = subjects(&open, provers);
         self.rounds
-            .retain(|upstream, round| round.look.is_some() || open.contains_key(upstream));
+            .retain(|subject, round| round.look.is_some() || subjects.contains_key(subject));
         let mut next = now + PAUSE_MAX;
-        for (upstream, mut cases) in open {
-            let Some(gates) = provers.get(&upstream).filter(|gates| !gates.is_empty()) else {
-                // Without this, a session that was seen alive before a reload would be waited for without end.
-                if !provers.contains_key(&upstream) || self.rounds.contains_key(&upstream) {
-                    self.abandon(keeper, &upstream, cases);
-                }
-                continue;
-            };
-            let round = self.rounds.entry(upstream).or_insert_with(Round::new);
+        for (subject, mut cases) in subjects {
+            let gates = &provers[&subject.upstream];
+            let is_new = |case: &Arc<Case>| case.is_new_at(&subject.upstream);
+            let round = self.rounds.entry(subject.clone()).or_insert_with(Round::new);
             if round.look.is_some() {
                 continue;
             }
             let is_of_all = round.due() <= now;
-            cases.retain(|case| is_of_all || case.finding().is_none());
+            cases.retain(|case| is_of_all || is_new(case));
             if cases.is_empty() {
                 next = next.min(round.due());
                 continue;
             }
-            if cases.iter().any(|case| case.finding().is_none()) {
+            if cases.iter().any(is_new) {
                 (round.pause, round.wait) = (Duration::ZERO, Duration::ZERO);
             }
             round.is_hurried &= !is_of_all;
@@ -90,19 +92,39 @@ impl Poller {
         next
     }
 
-    fn abandon(&mut self, keeper: &Arc<Keeper>, upstream: &str, cases: Vec<Arc<Case>>) {
-        if self
-            .rounds
-            .get(upstream)
-            .is_some_and(|round| round.look.is_none())
-        {
-            self.rounds.remove(upstream);
+    /// Without this, a session that was seen alive before a reload would be waited for without end.
+    fn abandon(&self, keeper: &Arc<Keeper>, provers: &Provers, open: &[Arc<Case>]) {
+        let upstreams = self.rounds.keys().map(|subject| &subject.upstream);
+        for upstream in upstreams.filter(|upstream| !provers.contains_key(*upstream)) {
+            let finding = Finding::Unprovable("no listener can ask it since the reload".into());
+            let is_abandoned =
+                |case: &&Arc<Case>| case.is_at_home(upstream) && case.finding() == Some(Finding::Alive);
+            let abandoned = open.iter().filter(is_abandoned);
+            keeper.report_look(
+                upstream,
+                abandoned.map(|case| (Arc::clone(case), finding.clone())),
+            );
         }
-        let finding = Finding::Unprovable("no listener can ask it since the reload".into());
-        let alive = cases
-            .into_iter()
-            .filter(|case| case.finding() == Some(Finding::Alive));
-        keeper.report(alive.map(|case| (case, finding.clone())));
+    }
+
+    /// Leaves the sessions to the time whose server no upstream has turned out to be.
+    fn report_strays(&mut self, keeper: &Arc<Keeper>, open: &[Arc<Case>]) {
+        let (mut findings, mut strays) = (Vec::new(), HashSet::new());
+        for case in open {
+            let Some(why) = case.why_not_found() else { continue };
+            let url = &case.session.upstream;
+            let is_new = case.finding().is_none() || !self.logged_strays.contains(url);
+            if is_new && strays.insert(Arc::clone(url)) {
+                warn_of_no_proof(url, &why);
+            }
+            if matches!(case.finding(), None | Some(Finding::Alive)) {
+                findings.push((Arc::clone(case), Finding::Unprovable(why.into())));
+            }
+        }
+        self.logged_strays
+            .retain(|url| open.iter().any(|case| case.session.upstream == *url));
+        self.logged_strays.extend(strays);
+        keeper.report(findings);
     }
 
     /// Shortens the pauses that run now.
@@ -117,12 +139,14 @@ impl Poller {
             Some(Err(error)) => (error.id(), Vec::new()),
             None => return std::future::pending().await,
         };
-        for (upstream, round) in &mut self.rounds {
+        for (subject, round) in &mut self.rounds {
             if let Some(look) = round.look.take_if(|look| look.task == task) {
                 let failed = Finding::Unprovable("the look at it has failed; this is a bug".into());
                 findings.resize(look.cases.len(), failed);
-                round.note(upstream, &findings, look.is_of_all);
-                return look.keeper.report(look.cases.into_iter().zip(findings));
+                round.note(subject, &findings, look.is_of_all);
+                return look
+                    .keeper
+                    .report_look(&subject.upstream, look.cases.into_iter().zip(findings));
             }
         }
     }
@@ -147,7 +171,8 @@ impl Round {
         }
     }
 
-    fn note(&mut self, backend: &str, findings: &[Finding], is_of_all: bool) {
+    fn note(&mut self, subject: &Subject, findings: &[Finding], is_of_all: bool) {
+        let backend = &*subject.upstream;
         let has_alive = findings.contains(&Finding::Alive);
         self.pause = match has_alive {
             true => (self.pause * 2).clamp(PAUSE_MIN, ALIVE_PAUSE_MAX),
@@ -178,16 +203,38 @@ impl Round {
                     backend,
                     "an old session is still alive at the backend: new holders wait until it has ended"
                 ),
-                Finding::Unprovable(why) => tracing::warn!(
-                    backend,
-                    why = why.to_string(),
-                    "there is no proof that old sessions are gone: new holders wait for settle_after"
-                ),
-                Finding::Alive | Finding::Gone => continue,
+                Finding::Unprovable(why) if subject.is_home || !finding.is_unseen() => {
+                    warn_of_no_proof(backend, &why.to_string())
+                }
+                Finding::Alive | Finding::Gone | Finding::Unprovable(_) => continue,
             }
             self.logged.push(finding.clone());
         }
     }
+}
+
+fn warn_of_no_proof(backend: &str, why: &str) {
+    tracing::warn!(
+        backend,
+        why,
+        "there is no proof that old sessions are gone: new holders wait for settle_after"
+    );
+}
+
+/// The cases that each prover is to look for.
+fn subjects(open: &[Arc<Case>], provers: &Provers) -> HashMap<Subject, Vec<Arc<Case>>> {
+    let mut subjects = HashMap::new();
+    for upstream in provers.keys() {
+        let sought = open.iter().filter(|case| case.is_sought_at(upstream)).cloned();
+        let (own, others): (Vec<_>, _) = sought.partition(|case| case.is_at_home(upstream));
+        for (is_home, cases) in [(true, own), (false, others)] {
+            if !cases.is_empty() {
+                let upstream = upstream.clone();
+                subjects.insert(Subject { upstream, is_home }, cases);
+            }
+        }
+    }
+    subjects
 }
 
 /// Each gate gets the cases that those before it can't say anything about: listeners can have different users.

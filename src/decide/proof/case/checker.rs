@@ -8,25 +8,32 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use super::Case;
+use super::{Case, Session};
 
 /// One such client. It counts until it is dropped.
-#[derive(Debug)]
 pub(crate) struct Checker {
-    upstream: String,
+    /// Whether the client's connection looks for this session.
+    looks_for: Box<dyn Fn(&Session) -> bool + Send + Sync>,
     /// The numbers of the cases that it has looked at.
     seen: Mutex<HashSet<u64>>,
 }
 
 impl Checker {
-    pub(crate) fn at(upstream: String) -> Arc<Checker> {
+    pub(crate) fn new(looks_for: impl Fn(&Session) -> bool + Send + Sync + 'static) -> Arc<Checker> {
         let seen = Mutex::default();
-        Arc::new(Checker { upstream, seen })
+        Arc::new(Checker {
+            looks_for: Box::new(looks_for),
+            seen,
+        })
     }
 
-    /// Whether the case is one of its upstream that it has not looked at.
+    pub(crate) fn looks_for(&self, case: &Case) -> bool {
+        (self.looks_for)(&case.session)
+    }
+
+    /// Whether it has yet to look at this case.
     pub(crate) fn owes(&self, case: &Case) -> bool {
-        *case.session.upstream == self.upstream && !self.seen.lock().contains(&case.number)
+        !self.seen.lock().contains(&case.number) && self.looks_for(case)
     }
 
     /// Call this after the findings are reported. True if a case was new to it.

@@ -90,7 +90,7 @@ async fn watch_one<M: Member<Answer = Role>>(guide: Guide, member: impl Fn() -> 
                 )
             }
             Err(down @ PollError::Down) => (UpstreamState::NoPrimary, Some(down.of(&upstream.url))),
-            // The gate needs no right to ask such a server.
+            // The gate needs no right to ask such a server. A wrong login is found by `Protocol::try_login`.
             Err(_) => (UpstreamState::Unknown, None),
         };
         guide.tell(Finding::of(state, Some(&upstream.url), trouble));

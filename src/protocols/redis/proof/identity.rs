@@ -19,7 +19,7 @@ pub(in crate::protocols::redis) struct SessionId {
     server: Option<(String, u16)>,
     /// The address that the host's name has led to. Gates before 0.8.0 ignore it, and ask by the name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) address: Option<IpAddr>,
+    address: Option<IpAddr>,
     pub(super) run_id: String,
     pub(super) id: i64,
 }
@@ -58,6 +58,10 @@ impl SessionId {
     pub(super) fn parse(text: &str) -> Option<SessionId> {
         let session: SessionId = serde_json::from_str(text).ok()?;
         (matches!(session.redis, VERSION | VERSION_UNCOVERED) && session.id > 0).then_some(session)
+    }
+
+    pub(super) fn address(&self) -> Option<IpAddr> {
+        self.address.or_else(|| self.server.as_ref()?.0.parse().ok())
     }
 
     pub(super) fn server(&self) -> Option<Url> {

@@ -6,6 +6,7 @@
 
 mod client_logins;
 pub(super) mod identity;
+mod own_login;
 pub(super) mod parts;
 mod survey;
 
@@ -17,6 +18,7 @@ use tokio::time::Instant;
 pub(super) use self::client_logins::ClientLogin;
 use self::client_logins::Login;
 use self::identity::{CLIENT_ID, SessionId, client_id};
+pub(super) use self::own_login::try_login;
 use self::parts::{ENTERPRISE, HELLO, MODULE_LIST, modules, modules_or_unlisted, other_product};
 pub(super) use self::survey::{Rights, Survey, Surveyed};
 use super::link::{OwnUser, connect, log_in};
@@ -25,7 +27,7 @@ use super::settings::Settings;
 use crate::clients::redis::{Connection, NoReply};
 use crate::config::{Cover, Credentials, Listener, Upstream, Url};
 use crate::decide::proof::{Case, Finding, NoProof, Session};
-use crate::gate::upstream::{Lookout, PollError, Route, Visit};
+use crate::gate::upstream::{Lookout, PollError, RecordedAddress, Route, Visit};
 use crate::wire::resp::Value;
 
 /// Ends the sessions of these cases, and gives a finding for each.
@@ -39,13 +41,18 @@ pub(super) async fn prove(
     let upstream = &listener.upstream;
     let (logins, cover) = (logins(listener, settings), settings.cover());
     let present = route.and_then(|route| route.server());
-    let mut findings = vec![unprovable("this version can't read the session's record"); cases.len()];
-    let mut servers = by_server(upstream, cases);
-    servers.sort_by_key(|(server, _)| Some(server) != present.as_ref());
+    let mut findings = vec![UNREADABLE; cases.len()];
+    let mut servers = by_server(upstream, present.as_ref(), cases);
+    servers.sort_by_key(|(server, _)| *server != present);
     for (server, sessions) in servers {
+        let Some(server) = server else {
+            for sought in sessions {
+                findings[sought.place] = unprovable("the Sentinels name no primary");
+            }
+            continue;
+        };
         // A primary that was replaced may be frozen or busy for ever, and must not hold up the new one.
         let is_former = present.as_ref().is_some_and(|present| *present != server);
-        let (places, sessions): (Vec<usize>, Vec<SessionId>) = sessions.into_iter().unzip();
         let deadline = match is_former {
             true => deadline.min(Instant::now() + FORMER_CHECK_MAX),
             false => deadline,
@@ -67,24 +74,35 @@ pub(super) async fn prove(
             findings_at(Visit { is_former, ..visit }, &logins, &cover, own)
         };
         let found = lookout.look(&addresses, ask).await;
-        for (place, finding) in places.into_iter().zip(found) {
-            findings[place] = finding;
+        for (sought, finding) in sessions.iter().zip(found) {
+            findings[sought.place] = finding;
         }
     }
     findings
 }
 
-async fn findings_at(
-    visit: Visit,
-    logins: &[Login],
-    cover: &Cover,
-    sessions: Vec<SessionId>,
-) -> Vec<Finding> {
+/// A session to look for.
+#[derive(Clone)]
+struct Sought {
+    /// Its place among the cases.
+    place: usize,
+    id: SessionId,
+    address: Option<RecordedAddress>,
+    /// See [`Case::is_expected_at`].
+    is_expected: bool,
+}
+
+async fn findings_at(visit: Visit, logins: &[Login], cover: &Cover, sessions: Vec<Sought>) -> Vec<Finding> {
     let for_all = |finding| vec![finding; sessions.len()];
-    match check_with_any_login(&visit.server, logins, cover, &sessions).await {
+    let ids: Vec<_> = sessions.iter().map(|sought| sought.id.clone()).collect();
+    let if_busy = |sought: &Sought| match sought.is_expected {
+        true => Finding::Alive,
+        false => unprovable("it is busy with a script"),
+    };
+    match check_with_any_login(&visit.server, logins, cover, &ids).await {
         Ok(found) => found,
         // The script may be the old session's, and the server doesn't say.
-        Err(CheckError::Busy) if !visit.is_former => for_all(Finding::Alive),
+        Err(CheckError::Busy) if !visit.is_former => sessions.iter().map(if_busy).collect(),
         Err(CheckError::Busy) => for_all(unprovable("the former primary is busy with a script")),
         Err(CheckError::Rights) => for_all(unprovable(NO_RIGHTS)),
         Err(CheckError::Other(why)) => for_all(unprovable(&why)),
@@ -106,21 +124,43 @@ pub(super) async fn try_rights(
     prove(listener, route, settings, &[case]).await.pop()
 }
 
-/// The sessions of each server, with their places among the cases.
-fn by_server(upstream: &Upstream, cases: &[Arc<Case>]) -> Vec<(Url, Vec<(usize, SessionId)>)> {
-    let mut servers: Vec<(Url, Vec<_>)> = Vec::new();
+/// Whether the case is a session of Redis that was not recorded under this upstream's URL.
+pub(super) fn is_of_other_url(upstream: &Upstream, case: &Case) -> bool {
+    *case.session.upstream != upstream.to_string() && session_of(case).is_some()
+}
+
+fn session_of(case: &Case) -> Option<SessionId> {
+    SessionId::parse(case.session.identity.as_deref()?)
+}
+
+/// The sessions to look for at each server. A server in a record gets the password only if the same Sentinels have named it.
+fn by_server(
+    upstream: &Upstream,
+    primary: Option<&Url>,
+    cases: &[Arc<Case>],
+) -> Vec<(Option<Url>, Vec<Sought>)> {
+    let url = upstream.to_string();
+    let mut servers: Vec<(Option<Url>, Vec<_>)> = Vec::new();
     for (place, case) in cases.iter().enumerate() {
-        let Some(session) = case.session.identity.as_deref().and_then(SessionId::parse) else {
-            continue;
+        let Some(id) = session_of(case) else { continue };
+        let is_of_this_name = *case.session.upstream == url;
+        let server = match (upstream.url.names_several(), is_of_this_name) {
+            (false, _) => Some(upstream.url.clone()),
+            (true, true) => id.server(),
+            (true, false) => primary.cloned(),
         };
-        let server = match upstream.url.names_several() {
-            true => session.server(),
-            false => Some(upstream.url.clone()),
+        let sought = Sought {
+            place,
+            address: id.address().map(|address| RecordedAddress {
+                address,
+                is_of_this_name,
+            }),
+            is_expected: case.is_expected_at(&url),
+            id,
         };
-        let Some(server) = server else { continue };
         match servers.iter_mut().find(|(known, _)| *known == server) {
-            Some((_, sessions)) => sessions.push((place, session)),
-            None => servers.push((server, vec![(place, session)])),
+            Some((_, sessions)) => sessions.push(sought),
+            None => servers.push((server, vec![sought])),
         }
     }
     servers
@@ -228,11 +268,15 @@ async fn check(
     let mut parts = Vec::from_iter(other_product(&info));
     // Each of its proxies counts its own clients, so a kill could hit another one.
     if let Some(why) = cover.gap(&parts).filter(|_| parts == [ENTERPRISE]) {
-        return Ok(vec![Finding::Unprovable(NoProof::Uncovered(why)); sessions.len()]);
+        let finding = |session: &SessionId| match session.run_id == run_id {
+            true => Finding::Unprovable(NoProof::Uncovered(Arc::clone(&why))),
+            false => OTHER_RUN,
+        };
+        return Ok(sessions.iter().map(finding).collect());
     }
     let own_id = client_id(&link.ask(CLIENT_ID).await?);
     let obstacle = |session: &SessionId| match (session.run_id == run_id, Some(session.id) == own_id) {
-        (false, _) => Some(unprovable(OTHER_RUN)),
+        (false, _) => Some(OTHER_RUN),
         (true, true) => Some(unprovable(SHARED)),
         (true, false) => None,
     };
@@ -293,6 +337,10 @@ const KILLS_MAX: usize = 256;
 
 const NO_RIGHTS: &str = "the gate may not end old sessions; give upstream a username and a password_file of a user with \
                          +info +client|kill";
-const OTHER_RUN: &str = "the server has restarted since, or another one answers at its address";
+const OTHER_RUN: Finding = Finding::Unprovable(NoProof::Elsewhere(
+    "the server has restarted since, or another one answers at its address",
+));
+const UNREADABLE: Finding =
+    Finding::Unprovable(NoProof::Elsewhere("this version can't read the session's record"));
 pub(super) const SHARED: &str =
     "a proxy shares its connection to the server between clients; set upstream.proof: false";

@@ -18,6 +18,7 @@ use crate::clients::mysql;
 use crate::config::{OwnPassword, Target, Url};
 use crate::gate::upstream::Conn;
 use crate::observe::paced;
+use crate::protocols::sql::identity::OwnIdentity;
 use crate::protocols::sql::proof::SessionQueries;
 use crate::protocols::sql::{End, Holder, ServerKeys};
 use crate::wire::mysql::{LoginTerms, OK};
@@ -38,8 +39,8 @@ pub struct ServerSession {
 pub struct ServerRun {
     /// It has an address in place of a name.
     url: Url,
-    /// See `Identity::run`. `None` if the session has no identity.
-    run: Option<String>,
+    /// See `Identity::run` and `Identity::instance`. `None` if the session has no identity.
+    run: Option<(String, Option<String>)>,
 }
 
 /// Why the gate's own user has not stopped a statement.
@@ -72,7 +73,7 @@ impl ServerRun {
         let own = holder.proof_state.own.as_ref().and_then(|own| own.as_ref().ok());
         ServerRun {
             url: conn.same_server(&holder.gate().listener.upstream).url,
-            run: own.map(|own| own.whole().run),
+            run: own.map(OwnIdentity::whole).map(|own| (own.run, own.instance)),
         }
     }
 
@@ -214,7 +215,9 @@ impl Killer {
     async fn kill(&self, server: &ServerRun, id: u64) -> Result<(), KillError> {
         let mut own = Own(mysql::log_in(self.options(&server.url).into(), None).await?);
         if let Some(run) = &server.run
-            && !Mysql::identify(&mut own).await.is_ok_and(|it| it.run == *run)
+            && !Mysql::identify(&mut own)
+                .await
+                .is_ok_and(|it| (it.run, it.instance) == *run)
         {
             own.0.disconnect().await?;
             return Err(KillError::OtherServer);

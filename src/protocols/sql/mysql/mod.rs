@@ -25,7 +25,7 @@ use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::database::Login;
 use crate::gate::Gate;
 use crate::gate::admission::Refusal;
-use crate::gate::upstream::{Conn, Guide, Search};
+use crate::gate::upstream::{Conn, Guide, OwnLogin, Search};
 use crate::protocols::sql::{
     self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
     SessionKeys, SessionNames, Settings, shown,
@@ -155,6 +155,13 @@ impl Dialect for Mysql {
         let open = |name: &_, server: &Upstream, _database: Option<&str>| role::open(user, name, &server.url);
         let cover = Cover::new(&gate.settings.options.proof_covers);
         sql::proof::prove::<Self, _, _>((&gate.listener.upstream, gate.route()), cases, &cover, open).await
+    }
+
+    async fn try_login(gate: &Gate<Database<Self>>) -> OwnLogin {
+        let Some(user) = &gate.settings.options.killer else {
+            return OwnLogin::Absent;
+        };
+        sql::proof::try_login(gate, |server| role::open(user, &server.url, &server.url)).await
     }
 
     async fn log_in(

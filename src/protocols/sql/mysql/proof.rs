@@ -28,6 +28,7 @@ impl SessionQueries for Mysql {
         'CSV', 'ARCHIVE', 'BLACKHOLE', 'SEQUENCE', 'PERFORMANCE_SCHEMA', 'ROCKSDB', 'TOKUDB', 'MROONGA', 'OQGRAPH', \
         'NDBINFO') ORDER BY 1 LIMIT 64";
     const HAS_PARTS_PER_DATABASE: bool = false;
+    const REUSES_NUMBERS: bool = false;
     const RIGHTS: &'static str = "set upstream.username to a user with CONNECTION ADMIN and PROCESS";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<Identity, Unanswered> {
@@ -47,11 +48,31 @@ impl SessionQueries for Mysql {
             if said.age > 0 {
                 // Both follow `SET timestamp`, which can make the age wrap around.
                 let run = format!("{}-{}", said.now.wrapping_sub(said.age), NameId::of(said.server));
-                return Ok(Identity::new(run, said.id, String::new()));
+                return Ok(Identity {
+                    instance: Some(said.instance.to_owned()),
+                    ..Identity::new(run, said.id, String::new())
+                });
             }
             sleep(Duration::from_millis(100)).await;
         }
         Err(Unanswered::because("the server doesn't say when it has started"))
+    }
+
+    /// `SHOW GRANTS` includes the rights of the active roles.
+    async fn missing_rights(conn: &mut impl SqlConnection) -> Result<Vec<String>, Unanswered> {
+        let (sufficient, grants) = (
+            conn.ask(RIGHTS_TO_KILL).await?.concat(),
+            conn.ask("SHOW GRANTS").await?,
+        );
+        let global = grants
+            .iter()
+            .filter_map(|grant| grant.strip_prefix("GRANT ")?.split_once(" ON *.* TO "));
+        let mut granted = global.flat_map(|(rights, _)| rights.split(',')).map(str::trim);
+        let may_kill = granted.any(|right| sufficient.split(',').any(|it| it == right));
+        let usual = sufficient.split(',').next().filter(|_| !may_kill);
+        Ok(Vec::from_iter(
+            usual.map(|right| format!("{right}, PROCESS ON *.*")),
+        ))
     }
 
     async fn end(conn: &mut impl SqlConnection, sessions: &[&Identity]) -> Result<Vec<Finding>, Unanswered> {
@@ -92,17 +113,19 @@ struct IdentityRow<'a> {
     id: u64,
     now: u64,
     age: u64,
+    instance: &'a str,
     version: &'a str,
     server: &'a str,
 }
 
 impl IdentityRow<'_> {
     fn parse(row: &str) -> Option<IdentityRow<'_>> {
-        let mut parts = row.splitn(5, '|');
+        let mut parts = row.splitn(6, '|');
         Some(IdentityRow {
             id: parts.next()?.parse().ok()?,
             now: parts.next()?.parse().ok()?,
             age: parts.next()?.parse().ok()?,
+            instance: parts.next()?,
             version: parts.next()?,
             server: parts.next()?,
         })
@@ -200,10 +223,17 @@ impl Drop for SetAside<'_> {
 
 /// Within one statement, the time and `Uptime` come from the same reading of the clock. Each kind of server skips
 /// the other one's comments.
+///
+/// Copies in containers can have the same names, and start in the same second. So the end of a UUID counts too: the host's
+/// hardware address. Before it stands a random number, which MariaDB keeps for a run, and MySQL only until the clock is set back.
 const IDENTITY: &str = "SELECT CAST(CONVERT(CONCAT_WS('|', CONNECTION_ID(), UNIX_TIMESTAMP(), VARIABLE_VALUE, \
+    RIGHT(UUID(), 12 /*M! + 5 */), \
     @@version, @@hostname, @@port, @@global.server_id, @@datadir /*!50700 , @@server_uuid */) USING utf8mb4) AS BINARY) \
     FROM /*M! information_schema.GLOBAL_STATUS */ /*!50700 performance_schema.global_status */ \
     WHERE VARIABLE_NAME = 'Uptime' LIMIT 1";
+/// Each of them lets a user end the sessions of others. Since MariaDB 11.0.1, `SUPER` doesn't.
+const RIGHTS_TO_KILL: &str = "SELECT CONCAT_WS(',', /*M!100502 'CONNECTION ADMIN', */ /*!80000 'CONNECTION_ADMIN', */ \
+    IF(1 /*M!110001 - 1 */, 'SUPER', NULL), 'ALL PRIVILEGES')";
 const NO_RIGHT: &str =
     "the old session belongs to another user; set upstream.username to a user with CONNECTION ADMIN";
 /// The errors of `KILL`.

@@ -24,7 +24,7 @@ use crate::config::{
 };
 use crate::decide::proof::{Case, Finding};
 use crate::gate::Gate;
-use crate::gate::upstream::{Conn, Guide, Search};
+use crate::gate::upstream::{Conn, Guide, OwnLogin, Search};
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::{
     self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
@@ -163,6 +163,15 @@ impl Dialect for Postgres {
             open,
         )
         .await
+    }
+
+    async fn try_login(gate: &Gate<Database<Self>>) -> OwnLogin {
+        let keys = &gate.settings.options.upstream;
+        let Some(user) = &keys.username else {
+            return OwnLogin::Absent;
+        };
+        let login = role::login(&gate.listener.upstream, user, keys.password.as_ref());
+        sql::proof::try_login(gate, |server| role::open(server, login)).await
     }
 
     async fn admit_anew<'k>(session: &mut Session<'k, Self>) -> Result<Flight<'k>, End> {

@@ -26,14 +26,12 @@ impl SessionQueries for Postgres {
         UNION SELECT extname FROM pg_catalog.pg_extension WHERE extname OPERATOR(pg_catalog.=) \
         ANY ('{dblink,citus,pg_background,plproxy,plsh,http,aws_lambda,pg_duckdb,bdr}') ORDER BY 1";
     const HAS_PARTS_PER_DATABASE: bool = true;
+    const REUSES_NUMBERS: bool = true;
     const RIGHTS: &'static str = "set upstream.username to a user with pg_read_all_stats and pg_signal_backend, who may call \
         pg_terminate_backend. Only a superuser can end a superuser's session";
 
     async fn identify(conn: &mut impl SqlConnection) -> Result<Identity, Unanswered> {
-        let (run, start) = (
-            exact("pg_catalog.pg_postmaster_start_time()"),
-            exact("backend_start"),
-        );
+        let (run, start) = (exact(RUN), exact("backend_start"));
         let sql = format!(
             "SELECT pg_catalog.concat_ws(' ', pid, {start}, {run}, {DATABASE}) FROM {ACTIVITY}({OWN_PID})"
         );
@@ -56,14 +54,21 @@ impl SessionQueries for Postgres {
         }
     }
 
+    async fn missing_rights(conn: &mut impl SqlConnection) -> Result<Vec<String>, Unanswered> {
+        conn.ask(MISSING_RIGHTS).await
+    }
+
     async fn end(conn: &mut impl SqlConnection, sessions: &[&Identity]) -> Result<Vec<Finding>, Unanswered> {
-        let start = exact("backend_start");
+        let (start, run) = (exact("backend_start"), exact(RUN));
+        // A pooler may send each statement to another server.
+        let recorded = sessions.first().map(|it| hex_digits(&it.run)).unwrap_or_default();
         let pids = sessions.iter().fold(String::from(OWN_PID), |mut pids, session| {
             let _infallible = write!(pids, ", {}", session.id);
             pids
         });
         let sql = format!(
-            "SELECT pg_catalog.concat(pid, ' ', {start}) FROM {ACTIVITY}(NULL) WHERE pid {IS} ANY (ARRAY[{pids}])"
+            "SELECT pg_catalog.concat(pid, ' ', {start}) FROM {ACTIVITY}(NULL) WHERE pid {IS} ANY (ARRAY[{pids}]) \
+             AND {run} {IS} '{recorded}'"
         );
         let rows = conn.ask(&sql).await?;
         // The connection's own session must be there.
@@ -86,7 +91,7 @@ impl SessionQueries for Postgres {
 /// The answer says only that the signal was sent.
 async fn terminate(conn: &mut impl SqlConnection, session: &Identity) -> Result<Finding, Unanswered> {
     let (pid, start) = (session.id, exact("backend_start"));
-    let recorded: String = session.start.chars().filter(char::is_ascii_hexdigit).collect();
+    let recorded = hex_digits(&session.start);
     let sql = format!(
         "SELECT pg_catalog.pg_terminate_backend(pid) FROM {ACTIVITY}({pid}) WHERE {start} {IS} '{recorded}'"
     );
@@ -98,6 +103,11 @@ async fn terminate(conn: &mut impl SqlConnection, session: &Identity) -> Result<
         Err(broken) => return Err(broken),
     }
     Ok(Finding::Alive)
+}
+
+/// A recorded time, without anything that could end a literal.
+fn hex_digits(time: &str) -> String {
+    time.chars().filter(char::is_ascii_hexdigit).collect()
 }
 
 /// A time as a text that no setting changes.
@@ -299,6 +309,7 @@ impl Drop for Exchange<'_> {
 
 const NAME: &str = "fencegate_proof";
 const ACTIVITY: &str = "pg_catalog.pg_stat_get_activity";
+const RUN: &str = "pg_catalog.pg_postmaster_start_time()";
 const OWN_PID: &str = "pg_catalog.pg_backend_pid()";
 const DATABASE: &str = "pg_catalog.current_database()";
 const IS: &str = "OPERATOR(pg_catalog.=)";
@@ -306,6 +317,11 @@ const IS: &str = "OPERATOR(pg_catalog.=)";
 const FRESH: &str = "SELECT pg_catalog.pg_stat_clear_snapshot()";
 /// A role that the session has taken may not see the sessions of its own user.
 const OWN_ROLE: &str = "SET LOCAL ROLE NONE";
+const MISSING_RIGHTS: &str = "SELECT rolname::text FROM pg_catalog.pg_roles \
+    WHERE rolname IN ('pg_read_all_stats', 'pg_signal_backend') AND NOT pg_catalog.pg_has_role(oid, 'USAGE') \
+    UNION SELECT 'EXECUTE ON FUNCTION ' || proname FROM pg_catalog.pg_proc \
+    WHERE proname IN ('pg_terminate_backend', 'pg_stat_get_activity', 'pg_postmaster_start_time') \
+    AND pronamespace = 'pg_catalog'::regnamespace AND NOT pg_catalog.has_function_privilege(oid, 'EXECUTE') ORDER BY 1";
 const NOT_LISTED: &str = "the server doesn't list its sessions as PostgreSQL does";
 const HIDDEN: &str = "the old session belongs to another user; set upstream.username to a user with \
     pg_read_all_stats and pg_signal_backend";

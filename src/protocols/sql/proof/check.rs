@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{Identity, ProofState, SessionQueries, SqlConnection, look};
 use crate::config::Cover;
-use crate::decide::proof::{Case, Checker, Finding, NoProof};
+use crate::decide::proof::{Case, Checker, Finding};
 use crate::decide::rules::verdict::Verdict;
 use crate::gate::admission::asks_of;
 use crate::marks::keeper::{Flight, Keeper};
@@ -132,6 +132,7 @@ async fn admit_looking<'k, D: SessionQueries>(
     let (mut check, looks) = (SessionCheck::new(holder), holder.has_token());
     if looks {
         if ProofState::has_news(holder) {
+            check.recognize_cases();
             check.keeper.cases().demand(&check.upstream);
             check.keeper.cases().opened.notify_waiters();
         }
@@ -178,16 +179,17 @@ struct SessionCheck {
 }
 
 impl SessionCheck {
-    fn new<D: Dialect>(holder: &Holder<'_, D>) -> SessionCheck {
+    fn new<D: SessionQueries>(holder: &Holder<'_, D>) -> SessionCheck {
         let ((_, keeper, claims), gate) = (holder.parts(), holder.gate());
         let own = holder.proof_state.own.clone();
+        let own = own
+            .unwrap_or_else(|| Err(NOT_ASKED.into()))
+            .map(|own| own.whole());
         SessionCheck {
             keeper: Arc::clone(keeper),
             upstream: gate.listener.upstream.to_string(),
-            checker: Checker::at(gate.listener.upstream.to_string()),
-            own: own
-                .unwrap_or_else(|| Err(NOT_ASKED.into()))
-                .map(|own| own.whole()),
+            checker: checker::<D>(gate.listener.upstream.to_string(), own.clone().ok()),
+            own,
             cover: holder.cover(),
             resources: claims.all().map(|claim| claim.resource.to_owned()).collect(),
             patience: gate.settings.response_timeout,
@@ -238,8 +240,7 @@ impl SessionCheck {
     ) -> Result<(), End> {
         let looking = timeout(self.patience, look::<D>(conn, &self.own, &self.cover, &cases));
         let findings = looking.await.map_err(End::unreachable)??;
-        let counts =
-            |finding: &Finding| has_last_word || !matches!(finding, Finding::Unprovable(NoProof::Unseen(_)));
+        let counts = |finding: &Finding| has_last_word || !finding.is_unseen();
         for (case, finding) in cases.iter().zip(&findings) {
             if let Some(finding @ Finding::Unprovable(why)) = finding
                 && !counts(finding)
@@ -258,7 +259,7 @@ impl SessionCheck {
             .filter_map(|(case, finding)| Some((case, finding.filter(counts)?)))
             .collect();
         self.tell(&found);
-        self.keeper.report(found);
+        self.keeper.report_look(&self.upstream, found);
         if self.checker.has_seen(&cases) {
             self.release();
         }
@@ -305,19 +306,39 @@ impl SessionCheck {
         }
     }
 
-    /// The open cases of the session's upstream. `upstream.username` has the first look.
+    /// The cases to look at. `upstream.username` has the first look.
     fn unresolved(&mut self) -> Vec<Arc<Case>> {
         self.seen = self.keeper.cases().count();
-        let (mut cases, has_prover) = (self.keeper.cases().unresolved(), self.has_prover());
-        cases.retain(|case| {
-            *case.session.upstream == self.upstream && (!has_prover || case.finding().is_some())
-        });
+        let (mut cases, has_prover) = (self.recognize_cases(), self.has_prover());
+        cases.retain(|case| !has_prover || case.finding().is_some());
+        cases
+    }
+
+    /// The open cases of the session's upstream. That includes those of its server that were recorded under another URL.
+    fn recognize_cases(&self) -> Vec<Arc<Case>> {
+        let mut cases = self.keeper.cases().unresolved();
+        for case in &cases {
+            if !case.is_at_home(&self.upstream) && self.checker.looks_for(case) {
+                case.add_home(&self.upstream);
+                self.keeper.cases().opened.notify_waiters();
+            }
+        }
+        cases.retain(|case| case.is_at_home(&self.upstream));
         cases
     }
 
     fn has_prover(&self) -> bool {
-        self.keeper.cases().provers().contains(&self.upstream)
+        self.keeper.cases().has_prover(&self.upstream)
     }
+}
+
+/// For a session at this upstream. It looks for the sessions with the same URL, and those with the same server.
+fn checker<D: SessionQueries>(upstream: String, own: Option<Identity>) -> Arc<Checker> {
+    Checker::new(move |session| {
+        let has_its_server =
+            |own: &Identity| Identity::of::<D>(session).is_some_and(|it| own.has_server_of(&it));
+        *session.upstream == upstream || own.as_ref().is_some_and(has_its_server)
+    })
 }
 
 impl Drop for SessionCheck {

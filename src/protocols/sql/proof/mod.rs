@@ -8,6 +8,7 @@
 
 mod check;
 mod remote;
+mod servers;
 mod trial;
 
 use std::collections::BTreeMap;
@@ -15,18 +16,16 @@ use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use tokio::time::Instant;
-
 pub(crate) use self::check::{admit, check_new_cases};
 pub(crate) use self::remote::{identify, parts_after_cancel};
-pub(crate) use self::trial::try_rights;
+pub(crate) use self::servers::prove;
+pub(crate) use self::trial::{try_login, try_rights};
 use super::Dialect;
 pub(crate) use super::identity::{Identity, ProofState};
 use super::link::End;
-use crate::config::{Cover, Upstream, Url};
-use crate::decide::proof::{Case, Finding, NoProof};
-use crate::gate::PROOF_MAX;
-use crate::gate::upstream::{Lookout, PollError, Route, Visit};
+use crate::config::Cover;
+use crate::decide::proof::{Case, Finding, NoProof, Session};
+use crate::gate::upstream::PollError;
 
 /// A connection on which the gate can run statements of its own.
 pub(crate) trait SqlConnection: Send {
@@ -75,11 +74,18 @@ pub(crate) trait SessionQueries: Dialect {
     const REMOTE_PARTS: &'static str;
     /// Whether its answer holds only for the connection's database.
     const HAS_PARTS_PER_DATABASE: bool;
+    /// Whether one run of a server can give a number to several sessions. An identity then has a `start`.
+    const REUSES_NUMBERS: bool;
     /// The cure if the gate may not end a session.
     const RIGHTS: &'static str;
 
     /// Asks who the connection's own session is.
     fn identify(conn: &mut impl SqlConnection) -> impl Future<Output = Result<Identity, Unanswered>> + Send;
+
+    /// The rights that the connection's user lacks to end the sessions of other users.
+    fn missing_rights(
+        conn: &mut impl SqlConnection,
+    ) -> impl Future<Output = Result<Vec<String>, Unanswered>> + Send;
 
     /// Ends these sessions of the connection's server, and gives a finding for each.
     fn end(
@@ -95,6 +101,7 @@ impl Identity {
             server: String::new(),
             address: None,
             run,
+            instance: None,
             id,
             start,
             database: None,
@@ -109,9 +116,11 @@ impl Identity {
         }
     }
 
-    fn of(case: &Case) -> Option<Identity> {
-        let identity: Identity = serde_json::from_str(case.session.identity.as_ref()?).ok()?;
-        matches!(identity.format, FORMAT | FORMAT_UNCOVERED).then_some(identity)
+    /// `None` for a session of another protocol, or a format of a later version.
+    fn of<D: SessionQueries>(session: &Session) -> Option<Identity> {
+        let identity: Identity = serde_json::from_str(session.identity.as_ref()?).ok()?;
+        let is_of_dialect = identity.start.is_empty() != D::REUSES_NUMBERS;
+        (is_of_dialect && matches!(identity.format, FORMAT | FORMAT_UNCOVERED)).then_some(identity)
     }
 }
 
@@ -136,54 +145,6 @@ impl From<End> for Unanswered {
     fn from(end: End) -> Unanswered {
         Unanswered::Broken(end)
     }
-}
-
-/// See [`crate::gate::Protocol::prove`]. `open` logs in at one server as `upstream.username`, to the given
-/// database or else to the usual one. It gets the server's URL in the configuration, and where to connect.
-pub(crate) async fn prove<D: SessionQueries, L: SqlConnection, F: Future<Output = Result<L, PollError>>>(
-    (upstream, route): (&Upstream, Option<&Arc<Route>>),
-    cases: &[Arc<Case>],
-    cover: &Cover,
-    open: impl Fn(&Url, &Upstream, Option<&str>) -> F,
-) -> Vec<Finding> {
-    let identities: Vec<_> = cases.iter().map(|case| Identity::of(case)).collect();
-    let is_at = |at: usize, server: &Url| {
-        let identity = identities[at].as_ref();
-        identity.is_some_and(|identity| identity.server == server.to_string())
-    };
-    // The password goes only to servers of the configuration, whatever a record says.
-    let several = upstream.url.several();
-    let mut servers = several.map_or_else(|| vec![upstream.url.clone()], |several| several.hosts);
-    servers.retain(|server| (0..cases.len()).any(|at| is_at(at, server)));
-    let patience = PROOF_MAX / (servers.len() as u32 + 1);
-    let mut findings = vec![Finding::Unprovable(UNKNOWN.into()); cases.len()];
-    for server in &servers {
-        let places: Vec<usize> = (0..cases.len()).filter(|at| is_at(*at, server)).collect();
-        let lookout = Lookout {
-            server: &upstream.at(server),
-            route,
-            deadline: Instant::now() + patience,
-            silent: "it did not answer upstream.username in time",
-        };
-        let addresses: Vec<_> = places
-            .iter()
-            .map(|at| identities[*at].as_ref()?.address)
-            .collect();
-        let ask = |visit: Visit| {
-            let own = visit
-                .places
-                .iter()
-                .map(|at| Arc::clone(&cases[places[*at]]))
-                .collect();
-            let open = &open;
-            findings_at::<D, L, F>(move |database| open(server, &visit.server, database), cover, own)
-        };
-        let found = lookout.look(&addresses, ask).await;
-        for (at, finding) in places.into_iter().zip(found) {
-            findings[at] = finding;
-        }
-    }
-    findings
 }
 
 /// A finding for each case, from the server that `open` leads to.
@@ -234,7 +195,7 @@ async fn look_into_databases<
 ) -> Result<(), Arc<str>> {
     let mut gone: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (at, case) in cases.iter().enumerate() {
-        let database = Identity::of(case).and_then(|identity| identity.database);
+        let database = Identity::of::<D>(&case.session).and_then(|identity| identity.database);
         if let (Some(database), Some(Finding::Gone)) = (database, &findings[at]) {
             gone.entry(database).or_default().push(at);
         }
@@ -263,8 +224,11 @@ async fn look<D: SessionQueries>(
     let here = |case: &Arc<Case>| -> Result<Identity, NoProof> {
         let (own, other) = (
             own.as_ref().map_err(Arc::clone)?,
-            Identity::of(case).ok_or(UNKNOWN)?,
+            Identity::of::<D>(&case.session).ok_or(UNKNOWN)?,
         );
+        if !own.has_server_of(&other) {
+            return Err(ELSEWHERE);
+        }
         // Another connection has seen a part that this one can't see.
         if let Some(Finding::Unprovable(why @ NoProof::Uncovered(_))) = case.finding()
             && other.database != own.database
@@ -272,9 +236,7 @@ async fn look<D: SessionQueries>(
         {
             return Err(why);
         }
-        (other.run == own.run)
-            .then_some(other)
-            .ok_or_else(|| ELSEWHERE.into())
+        Ok(other)
     };
     let identities: Vec<_> = cases.iter().map(here).collect();
     let sessions: Vec<&Identity> = identities.iter().flatten().collect();
@@ -327,8 +289,9 @@ async fn revoke_if_uncovered<D: SessionQueries>(
 
 /// Why a connection is not the session that its login has named.
 pub(crate) const POOLER: &str = "a pooler stands before the server, and gives its own numbers to sessions";
-const UNKNOWN: &str = "the record of the old session has an unknown format or server";
-const ELSEWHERE: &str = "the old session was on another server, or the server has been restarted";
+const UNKNOWN: NoProof = NoProof::Elsewhere("the record of the old session has an unknown format");
+const ELSEWHERE: NoProof =
+    NoProof::Elsewhere("the old session was on another server, or the server has been restarted");
 const BROKE: &str = "the connection broke";
 const FORMAT: u32 = 1;
 /// The same record, for a session whose work may outlive it. Gates before 0.7.0 would take its end for proof, and they

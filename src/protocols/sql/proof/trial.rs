@@ -1,15 +1,51 @@
-//! Tries the rights for proof, for `fencegate verify`: the gate ends the session that asks, as it would end a lost one.
+//! Tries the rights for proof. For `fencegate verify`, the gate ends the session that asks, as it would end a lost one.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
 
 use super::{Identity, POOLER, SessionQueries, SqlConnection, Unanswered, identify};
+use crate::config::Upstream;
 use crate::decide::proof::{Case, Finding};
+use crate::gate::Gate;
 use crate::gate::report::{PROOF_IS_OFF, proof_of};
+use crate::gate::upstream::{OwnLogin, PollError};
+use crate::protocols::sql::Database;
 use crate::protocols::sql::holder::Holder;
 use crate::protocols::sql::link::End;
 use crate::report::Proof;
+
+/// See [`crate::gate::Protocol::try_login`]. `open` logs in at a server as `upstream.username`.
+pub(crate) async fn try_login<
+    D: SessionQueries,
+    L: SqlConnection,
+    F: Future<Output = Result<L, PollError>>,
+>(
+    gate: &Gate<Database<D>>,
+    open: impl FnOnce(Upstream) -> F,
+) -> OwnLogin {
+    let upstream = &gate.listener.upstream;
+    // A wrong login keeps the gate from finding the primary.
+    let first = || Some(upstream.at(upstream.url.several()?.hosts.first()?));
+    let Some(server) = gate.primary().await.ok().or_else(first) else {
+        return OwnLogin::Unknown;
+    };
+    let mut conn = match open(server).await {
+        Ok(conn) => conn,
+        Err(error) => return OwnLogin::after(error),
+    };
+    if !D::records_sessions(&gate.settings.options) {
+        return OwnLogin::Works;
+    }
+    match D::missing_rights(&mut conn).await {
+        Ok(rights) => OwnLogin::lacking(&rights),
+        Err(Unanswered::Error { text, .. }) => OwnLogin::Fails(format!(
+            "the gate's own user can't read its rights: {text}; {}",
+            D::RIGHTS
+        )),
+        Err(Unanswered::Broken(_)) => OwnLogin::Unknown,
+    }
+}
 
 /// The text of the report for a client that has just logged in. Its session is of no use afterwards.
 pub(crate) async fn try_rights<D: SessionQueries>(

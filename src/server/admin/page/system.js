@@ -65,7 +65,7 @@ export function alerts(status, config) {
     status.crash_wait_ms > 0 && alert("warn", "The last stop wasn't clean. New holders wait until old writes have settled."),
     !status.last_reload_successful && alert("warn", "The last reload was refused. The earlier configuration is in use."),
     status.listeners.map(({ name, state, trouble }) =>
-      trouble && alert(ROLES[state][0] === "bad" ? "bad" : "warn", "The upstream of ", code(name), ` ${ROLES[state][2]}.`)),
+      trouble && alert(ROLES[state]?.[0] === "bad" ? "bad" : "warn", "The upstream of ", code(name), ` ${ROLES[state]?.[2] ?? "needs attention"}.`)),
     status.locks.map(({ name, trouble }) => trouble && alert("warn", "The lock service ", code(name), " can't be asked.")),
     status.locks.map(({ name, went_back }) =>
       went_back && alert("bad", "The tokens of the lock service ", code(name), " went back, so its holders are refused. ",
@@ -123,7 +123,7 @@ function upstreams(listeners, checked, roles) {
   const state = ({ name }) => {
     const [check, role] = [checked?.upstreams?.find(({ listener }) => listener === name), roles.find((one) => one.name === name)];
     // A check finds more than the role does, such as a wrong password.
-    if (!ROLES[role?.state] || (!role.trouble && check?.trouble)) return health(check);
+    if (!ROLES[role?.state] || (!role.trouble && check?.trouble)) return health(role?.trouble ? role : check);
     return [badge(...ROLES[role.state].slice(0, 2)), role.server && [" ", code(role.server)], role.trouble && small(role.trouble)];
   };
   return table("Upstreams", listeners, (one) => one.name, [

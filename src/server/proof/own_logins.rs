@@ -1,0 +1,102 @@
+//! Tries the gate's own login at each backend, so that a wrong password or a missing right shows before proof is needed.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::base::pause::Pause;
+use crate::config::{Listener, OwnPassword};
+use crate::gate::AnyGate;
+use crate::gate::upstream::OwnLogin;
+
+/// The trials for one configuration. They end when this is dropped.
+#[derive(Default)]
+pub(in crate::server) struct OwnLogins {
+    tasks: JoinSet<()>,
+    first_results: Vec<(Arc<str>, oneshot::Receiver<OwnLogin>)>,
+}
+
+impl OwnLogins {
+    pub(in crate::server) fn start(
+        gates: impl Iterator<Item = (Arc<Listener>, Arc<dyn AnyGate>)>,
+    ) -> OwnLogins {
+        let (mut logins, mut turns) = (OwnLogins::default(), HashMap::new());
+        for (listener, gate) in gates {
+            let turn = Arc::clone(turns.entry(listener.upstream.to_string()).or_default());
+            let (tell, result) = oneshot::channel();
+            logins.first_results.push((Arc::clone(&listener.name), result));
+            logins.tasks.spawn(Trials { listener, gate, turn }.run(tell));
+        }
+        logins
+    }
+
+    /// The faults for the answer to a reload. A server that is slow doesn't hold that up for long.
+    pub(in crate::server) async fn warnings(&mut self) -> Vec<String> {
+        let (deadline, mut warnings) = (Instant::now() + RELOAD_WAIT_MAX, Vec::new());
+        for (listener, result) in self.first_results.drain(..) {
+            if let Ok(Ok(OwnLogin::Fails(why))) = timeout_at(deadline, result).await {
+                warnings.push(format!("listener {listener}: {why}"));
+            }
+        }
+        warnings
+    }
+}
+
+/// Those of one listener.
+struct Trials {
+    listener: Arc<Listener>,
+    gate: Arc<dyn AnyGate>,
+    /// The listeners of one backend take turns, so that they need only one of its connections.
+    turn: Arc<Mutex<()>>,
+}
+
+impl Trials {
+    async fn run(self, first_result: oneshot::Sender<OwnLogin>) {
+        let (mut first_result, mut known) = (Some(first_result), OwnLogin::Works);
+        let mut retry = Pause::new(TICK, RETRY_PAUSE_MAX);
+        let password = || self.listener.own_password.as_ref().map(OwnPassword::current);
+        loop {
+            let (tried, found) = (password(), self.try_once().await);
+            let pause = match found {
+                OwnLogin::Absent => return,
+                OwnLogin::Works => {
+                    retry.reset();
+                    HEALTHY_PAUSE
+                }
+                OwnLogin::Unknown | OwnLogin::Fails(_) => retry.next(),
+            };
+            if found != known && found != OwnLogin::Unknown {
+                self.log(&found);
+                known.clone_from(&found);
+            }
+            let _nobody_waits = first_result.take().map(|tell| tell.send(found));
+            let due = Instant::now() + pause;
+            while Instant::now() < due && password() == tried {
+                sleep(TICK).await;
+            }
+        }
+    }
+
+    async fn try_once(&self) -> OwnLogin {
+        let _turn = self.turn.lock().await;
+        self.gate.try_login().await
+    }
+
+    fn log(&self, found: &OwnLogin) {
+        let (listener, backend) = (&*self.listener.name, &self.listener.upstream);
+        if let Some(problem) = found.trouble() {
+            tracing::warn!(listener, %backend, problem, "the backend can't be used as it is configured");
+        } else {
+            tracing::info!(listener, %backend, "the gate's own login works again");
+        }
+    }
+}
+
+const TICK: Duration = Duration::from_secs(1);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
+const HEALTHY_PAUSE: Duration = Duration::from_secs(300);
+const RELOAD_WAIT_MAX: Duration = Duration::from_secs(2);
