@@ -401,7 +401,7 @@ fn after_kill_9_a_former_name_waits_for_the_upstream_that_has_served_it_last() {
 
 #[test]
 fn a_missing_right_and_a_wrong_password_of_the_gates_user_are_told_at_once() {
-    let server = Server::with(&["user gate on >pw +command +info"]);
+    let server = Server::with(&["user gate on >pw +command +info +multi +discard"]);
     let password = server.folder.path().join("password");
     std::fs::write(&password, "pw").unwrap();
     let gate = patient()
@@ -414,7 +414,7 @@ fn a_missing_right_and_a_wrong_password_of_the_gates_user_are_told_at_once() {
     assert_eq!(
         server
             .client()
-            .ask("ACL SETUSER gate +client|kill +client|unblock"),
+            .ask("ACL SETUSER gate +client|kill +client|unblock -multi"),
         "+OK"
     );
     gate.wait_for_log("the gate's own login works again");

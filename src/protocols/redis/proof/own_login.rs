@@ -6,6 +6,7 @@ use crate::protocols::redis::Gate;
 use crate::protocols::redis::credentials::User;
 use crate::protocols::redis::link::{OwnUser, connect, log_in};
 use crate::protocols::redis::run::INFO;
+use crate::wire::resp::Value;
 
 pub(in crate::protocols::redis) async fn try_login(gate: &Gate) -> OwnLogin {
     let own = OwnUser::of(&gate.listener, &gate.settings);
@@ -33,11 +34,19 @@ async fn try_at(server: &Upstream, user: &User, keys: &str, rights: &[Right]) ->
     if link.ask(&[b"COMMAND", b"COUNT"]).await?.has_code("NOPERM") {
         return Ok(OwnLogin::Fails(NO_TABLE.into()));
     }
+    if rights.is_empty() {
+        return Ok(OwnLogin::Works);
+    }
+    // The server checks a right when it queues a command. So nothing runs, if the user may begin a transaction.
+    let is_queued = !matches!(link.ask(&[b"MULTI"]).await?, Value::Error(_));
     let mut missing = Vec::new();
     for (right, command) in rights {
         if link.ask(command).await?.has_code("NOPERM") {
             missing.push((*right).to_owned());
         }
+    }
+    if is_queued {
+        link.ask(&[b"DISCARD"]).await?;
     }
     Ok(OwnLogin::lacking(&missing))
 }
