@@ -1,4 +1,4 @@
-"""What an operator does at the gates' admin addresses: resets, and reading the number of forgotten marks."""
+"""What an operator does at the gates' admin addresses: resets, reloads, and reading the number of forgotten marks."""
 
 import asyncio
 import json
@@ -11,9 +11,11 @@ from journal import Journal
 from network import Host
 from process import Failure, call
 from records import Reset
-from setting import PATIENCE, WRITTEN_OFF
+from setting import OWNER_TTL, PATIENCE, WRITTEN_OFF
 
 PROGRAMS = ["curl"]
+RELOAD = "api/v1/config/reload"
+POST = ["-H", "Content-Type: application/json", "-d"]
 
 
 async def reset_mark(journal: Journal, gate: Host, resource: str, token: int) -> None:
@@ -27,6 +29,10 @@ async def reset_floor(journal: Journal, gate: Host, family: str, token: int) -> 
                 # Unlike a mark's reset, this waits for no holder. So it is over in time, also without an answer.
                 reset = Reset(family, token, time.time(), time.time() + PATIENCE)
                 await _reset(journal, gate, reset, "floors", {"pattern": floor["pattern"]})
+
+
+async def reload(gate: Host) -> None:
+    await _ask(gate, RELOAD, OWNER_TTL, *POST, "{}")
 
 
 async def count_forgotten(journal: Journal, gate: Gate) -> None:
@@ -44,7 +50,7 @@ async def _reset(journal: Journal, gate: Host, reset: Reset, kind: str, target: 
     journal.resets.append(reset)
     body = json.dumps(target | {"token": str(reset.token), "reason": "chaos"})
     try:
-        await _ask(gate, f"api/v1/{kind}/reset", WRITTEN_OFF, "-H", "Content-Type: application/json", "-d", body)
+        await _ask(gate, f"api/v1/{kind}/reset", WRITTEN_OFF, *POST, body)
         reset.ended, reset.is_acknowledged, reset.detail = time.time(), True, gate.name
     except Failure as failure:
         reset.detail = f"{gate.name}: {str(failure).rpartition('curl: ')[2]}"

@@ -17,6 +17,7 @@ from records import (
     Outcome,
     Request,
     Reset,
+    Work,
     family_of,
 )
 
@@ -28,6 +29,10 @@ class Kind(Enum):
     LATE = "late write"
     MISSING = "acknowledged write is missing"
     REFUSED = "refused write took effect"
+    TRY_AGAIN = "write took effect although its client was told to try again"
+    FALSE_SUCCESS = "hold has exited with 0, but a write is missing"
+    FAILED_JOB = "job in a calm period has failed, or kept its lock"
+    LATE_AFTER_CHANGE = "late write after a change of the configuration"
     TWICE = "write took effect twice"
     FOREIGN = "write that nobody sent"
     SHUT_OUT = "newest holder refused as stale"
@@ -78,8 +83,9 @@ class Marks:
 
 def check(requests: Mapping[int, Request], orders: Mapping[str, Order], settle_after: float, marks: Marks) -> list[Finding]:
     """All findings. The orders must have been read after the last answer."""
-    late = late_writes(requests, orders, settle_after, marks)
-    return [*late, *wrong_answers(requests, orders), *shut_out(requests.values(), marks)]
+    fenced = {number: request for number, request in requests.items() if request.work is Work.FENCED}
+    late = late_writes(fenced, orders, settle_after, marks)
+    return [*late, *wrong_answers(requests, orders), *shut_out(fenced.values(), marks)]
 
 
 def late_writes(
@@ -122,8 +128,13 @@ def wrong_answers(requests: Mapping[int, Request], orders: Mapping[str, Order]) 
             count = counts.pop((write.store, resource, write.id), 0)
             if count == 0 and write.outcome is Outcome.DONE:
                 yield Finding(Kind.MISSING, f"{resource}: {write}")
-            if count > 0 and write.outcome in (Outcome.STALE, Outcome.REFUSED):
+            # A job can send the same write several times.
+            if write.attempts > 1 and count <= write.attempts:
+                continue
+            if count > 0 and write.outcome is Outcome.STALE:
                 yield Finding(Kind.REFUSED, f"{resource}: {write}: {write.detail}")
+            if count > 0 and write.outcome is Outcome.REFUSED and not write.has_old_gate:
+                yield Finding(Kind.TRY_AGAIN, f"{resource}: {write}: {write.detail}")
             if count > 1:
                 yield Finding(Kind.TWICE, f"{resource}: {write}")
     for store, resource, number in counts:

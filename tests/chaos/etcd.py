@@ -12,7 +12,7 @@ from typing import Any
 
 from network import Host, Network
 from process import Daemon, Failure, call, insist
-from setting import ETCD_PASSWORD, ETCD_USER, PREFIX
+from setting import EPISODES_PREFIX, ETCD_PASSWORD, ETCD_USER, PREFIX
 
 PROGRAMS = ["etcd", "etcdctl"]
 QUOTA = 16 << 20
@@ -156,6 +156,9 @@ class Etcd:
         """etcd does this by itself after a pause of its leader."""
         await asyncio.gather(*(self._control("lease", "revoke", f"{lease:x}") for lease in leases))
 
+    async def delete(self, prefix: str) -> None:
+        await self._control("del", "--prefix", prefix)
+
     async def dump(self) -> str:
         return await self._control("get", "--prefix", PREFIX)
 
@@ -167,6 +170,7 @@ class Etcd:
             f"user add {ETCD_USER}:{ETCD_PASSWORD}",
             "role add gates",
             f"role grant-permission gates --prefix readwrite {PREFIX}",
+            f"role grant-permission gates --prefix readwrite {EPISODES_PREFIX}",
             f"user grant-role {ETCD_USER} gates",
             "auth enable",
         ):

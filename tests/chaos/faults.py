@@ -13,6 +13,7 @@ from contextlib import (
 from random import Random
 from signal import SIGCONT, SIGHUP, SIGKILL, SIGSTOP, SIGTERM, Signals
 
+import admin
 from etcd import Member
 from journal import Journal
 from long_statements import blocked, take_over
@@ -32,6 +33,8 @@ from stores.postgres import Postgres
 from stores.sql import SqlStore
 from stores.store import Store
 from world import World
+
+CHANGED = "gate reloaded with other keys, names and addresses"
 
 
 class Fault:
@@ -78,6 +81,14 @@ class Fault:
         async with self.gate.turn:
             self.gate.tell(SIGHUP)
             self._note("gate reloaded", self.gate.name)
+
+    async def change_gate(self) -> None:
+        async with self.gate.turn:
+            if self.gate.is_old:
+                raise Failure("the last release keeps its file")
+            self.gate.change_file()
+            await admin.reload(self.gate.host)
+            self._note(CHANGED, self.gate.name)
 
     async def cut_gate_from_etcd(self) -> None:
         with self._shunned():

@@ -14,7 +14,8 @@ from network import Host
 from process import Daemon, Failure, insist
 from records import Exit
 from setting import DATA, ETCD_PASSWORD, ETCD_USER, OWNER_TTL, PREFIX, SETTLE_AFTER
-from stores.store import Store
+from stores.store import Json
+from variants import Variants
 
 ADMIN_PORT = 9901
 PASSWORD_FILE = DATA / "etcd-password"
@@ -29,6 +30,7 @@ class Start(NamedTuple):
 class Gate(Daemon):
     # The end of the present process.
     exit: asyncio.Task[Exit]
+    _variants: Variants
 
     def __init__(self, host: Host, program: str, old: str | None, versions: list[int]) -> None:
         """With an old program, the gate is upgraded and rolled back in turns, at each start.
@@ -59,44 +61,41 @@ class Gate(Daemon):
     def start_before(self, moment: float) -> Start:
         return self._starts[bisect_right(self._starts, moment, key=lambda start: start.at) - 1]
 
-    def configure(self, etcd: Etcd, stores: list[Store], active: str) -> None:
-        marks = {
-            "kind": "etcd",
-            "endpoints": [member.relay_url for member in etcd.members],
-            "active": active,
-            "prefix": PREFIX,
-            "owner_ttl": f"{OWNER_TTL}s",
-        }
-        if etcd.has_logins:
-            marks |= {"username": ETCD_USER, "password_file": str(PASSWORD_FILE)}
-            PASSWORD_FILE.write_text(ETCD_PASSWORD)
-            PASSWORD_FILE.chmod(0o600)
+    def was_old(self, began: float, ended: float) -> bool:
+        """At any moment of this time."""
+        starts = [self.start_before(began), *(start for start in self._starts if began <= start.at <= ended)]
+        return any(start.program == self._old for start in starts)
+
+    def configure(self, etcd: Etcd, variants: Variants, active: str) -> None:
+        self._variants = variants
         self._config = {
-            "store": marks,
-            "listeners": [listener for store in stores for listener in store.listeners(self.host)],
+            "store": marks_in(etcd, [member.relay_url for member in etcd.members], PREFIX, active),
             "admin": {"bind": f"127.0.0.1:{ADMIN_PORT}"},
             "drain_delay": "0s",
             "shutdown_timeout": f"{2 * SETTLE_AFTER}s",
         }
-        self._write(1)
+        self._write(1, variants.plain())
 
     async def start(self) -> None:
         """Returns when the gate handles signals, or has ended."""
         program = self._old if self._old and not self.is_old else self._program
         version = 1 if program == self._old else next(self._versions)
-        self._write(version)
+        self._write(version, self._variants.plain() if program == self._old else self._variants.for_start())
         self._starts.append(Start(time.time(), program, version))
         self.command = self.host.command(program, "serve", "-c", str(self.file))
         await super().start()
         self.exit = asyncio.create_task(self._wait_for_exit())
         await insist(self._handles_signals)
 
-    def panics(self) -> list[str]:
-        with self.log.open(errors="replace") as log:
-            return [line.strip() for line in log if "panicked" in line]
+    def change_file(self) -> None:
+        """For a reload."""
+        self._write(self._starts[-1].version, self._variants.for_reload())
 
-    def _write(self, version: int) -> None:
-        self.file.write_text(json.dumps({"version": version, **self._config}, indent=1))
+    def _write(self, version: int, listeners: list[Json]) -> None:
+        # An earlier reload may still read the file.
+        draft = self.file.with_suffix(".new")
+        draft.write_text(json.dumps({"version": version, **self._config, "listeners": listeners}, indent=1))
+        draft.replace(self.file)
 
     async def _wait_for_exit(self) -> Exit:
         code = await self.process.wait()
@@ -108,3 +107,13 @@ class Gate(Daemon):
             caught = int(status.partition("SigCgt:")[2].split()[0], 16)
             if not all(caught >> (number - 1) & 1 for number in (signal.SIGHUP, signal.SIGTERM)):
                 raise Failure(f"{self.name} doesn't start")
+
+
+def marks_in(etcd: Etcd, endpoints: list[str], prefix: str, active: str) -> Json:
+    marks = {"kind": "etcd", "endpoints": endpoints, "active": active, "prefix": prefix, "owner_ttl": f"{OWNER_TTL}s"}
+    if not etcd.has_logins:
+        return marks
+    if not PASSWORD_FILE.exists():
+        PASSWORD_FILE.write_text(ETCD_PASSWORD)
+        PASSWORD_FILE.chmod(0o600)
+    return marks | {"username": ETCD_USER, "password_file": str(PASSWORD_FILE)}

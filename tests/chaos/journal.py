@@ -4,13 +4,14 @@ import asyncio
 import itertools
 import time
 from asyncio.subprocess import Process
-from collections import defaultdict, deque
+from collections import Counter, defaultdict, deque
+from collections.abc import Awaitable
 from dataclasses import dataclass, field
 
 from network import Host
 from process import Failure
-from records import Outcome, Request, Reset
-from stores.store import Client, Refusal, Resources, Store
+from records import Error, Handover, Job, Outcome, Request, Reset
+from stores.store import Client, Refusal, Resources, Store, StoreError
 
 
 @dataclass(frozen=True)
@@ -53,6 +54,10 @@ class Journal:
         self.resets: list[Reset] = []
         # The marks that each process of a gate has forgotten.
         self.forgotten: dict[Process, int] = {}
+        self.jobs: list[Job] = []
+        self.handovers: list[Handover] = []
+        # The episodes that have run to their end, by their kind and their store.
+        self.episodes: Counter[tuple[str, str]] = Counter()
         self._tokens = itertools.count(1)
 
     def grant(self, store: Store, resources: Resources) -> Holder:
@@ -91,16 +96,7 @@ class Line:
         requests[request.id] = request
         for resource in resources:
             self.journal.locks[resource].gate = self.gate
-        try:
-            async with asyncio.timeout(timeout + pause):
-                await self._exchange(request, pause)
-            request.outcome = Outcome.DONE
-        except Refusal as refusal:
-            request.detail = str(refusal)
-            request.outcome = Outcome.STALE if "stale" in request.detail else Outcome.REFUSED
-        except (Failure, OSError, EOFError) as failure:
-            request.detail = str(failure) or type(failure).__name__
-        request.ended = time.time()
+        await attempt(request, self._exchange(request, pause), timeout + pause)
         if request.outcome is Outcome.DONE:
             for resource in resources:
                 self.journal.locks[resource].note_answer(holder.token, request.ended)
@@ -125,3 +121,21 @@ class Line:
             await self._client.write(request.id, pause)
         else:
             request.seen = await self._client.read(request.id)
+
+
+async def attempt(request: Request, exchange: Awaitable[None], timeout: float) -> None:
+    """Notes in the request what its client is told."""
+    request.attempts += 1
+    request.outcome, request.error = Outcome.UNKNOWN, None
+    try:
+        async with asyncio.timeout(timeout):
+            await exchange
+        request.outcome = Outcome.DONE
+    except Refusal as refusal:
+        request.detail = str(refusal)
+        request.outcome = Outcome.STALE if "stale" in request.detail else Outcome.REFUSED
+    except (Failure, OSError, EOFError) as failure:
+        request.detail = str(failure) or type(failure).__name__
+        errors = {StoreError: Error.OF_STORE, ConnectionResetError: Error.RESET, TimeoutError: Error.TIMEOUT}
+        request.error = errors.get(type(failure), Error.OTHER)
+    request.ended = time.time()

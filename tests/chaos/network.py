@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 
 from process import call
+from setting import DATA
 
 # Reserved for examples (RFC 5737).
 SUBNET = "192.0.2"
@@ -23,6 +24,10 @@ table inet chaos {
 class Host:
     name: str
     address: str
+
+    @property
+    def domain(self) -> str:
+        return f"{self.name}.test"
 
     def command(self, *words: str) -> list[str]:
         return ["nsenter", f"--net=/run/netns/{self.name}", *words]
@@ -49,6 +54,12 @@ class Network:
             steps.append(f"link add name to-{host.name} up master hub type veth peer name eth0 netns {host.name}")
         await call(["ip", "-batch", "-"], "\n".join(steps))
         await asyncio.gather(*map(self._connect, self.hosts))
+
+    async def name_hosts(self) -> None:
+        """Only the sandbox sees this mount."""
+        lines = ["127.0.0.1 localhost", *(f"{host.address} {host.domain}" for host in self.hosts)]
+        (DATA / "hosts").write_text("\n".join(lines) + "\n")
+        await call(["mount", "--bind", str(DATA / "hosts"), "/etc/hosts"])
 
     @asynccontextmanager
     async def cut(self, ways: list[Way]) -> AsyncIterator[None]:

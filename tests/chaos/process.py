@@ -71,6 +71,10 @@ class Daemon:
         if self.process.stdin and not self.process.stdin.is_closing():
             self.process.stdin.write(f"{line}\n".encode())
 
+    def panics(self) -> list[str]:
+        with self.log.open(errors="replace") as log:
+            return [line.strip() for line in log if "panicked" in line]
+
     async def freeze(self) -> None:
         """Stops the process at a moment at which all its threads wait."""
         for _ in range(200):

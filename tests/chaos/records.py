@@ -15,6 +15,25 @@ class Outcome(Enum):
     UNKNOWN = "without an answer"
 
 
+class Work(Enum):
+    """Who sends a request. Each kind has its own data in each store."""
+
+    FENCED = "fenced"
+    UNLOCKED = "unlocked"
+    OBSERVED = "observed"
+    JOB = "job"
+    HANDOVER = "handover"
+
+
+class Error(Enum):
+    """Why a request has neither succeeded nor been refused by a gate."""
+
+    OF_STORE = "the store's own error"
+    RESET = "reset"
+    TIMEOUT = "timeout"
+    OTHER = "other"
+
+
 @dataclass(slots=True)
 class Request:
     id: int
@@ -29,10 +48,60 @@ class Request:
     detail: str = ""
     # How many writes to its resource a read has found, if the store's answer says so.
     seen: int | None = None
+    work: Work = Work.FENCED
+    attempts: int = 0
+    error: Error | None = None
+    # Whether a gate of an earlier release may have answered.
+    has_old_gate: bool = False
 
     def __str__(self) -> str:
         kind = "write" if self.is_write else "read"
         return f"{kind} {self.id} (token {self.token}, through {self.gate} to {self.store}, {self.outcome.value})"
+
+
+class Habit(Enum):
+    """What a job does after an error."""
+
+    IGNORES = "ignores its errors"
+    RETRIES = "repeats a failed write"
+    STOPS = "stops at an error"
+
+
+@dataclass
+class Job:
+    """One run of `hold --strict`."""
+
+    lock: str
+    store: str
+    habit: Habit
+    is_exact: bool
+    began: float
+    ended: float = math.inf
+    # A repeated write has the outcome of its last attempt.
+    writes: list[Request] = field(default_factory=list)
+    # The writes of which `hold` has sent something on, so that it must know of them.
+    seen: set[int] = field(default_factory=set)
+    # Those that the store itself has answered with an error, in any attempt.
+    rejected: set[int] = field(default_factory=set)
+    code: int | None = None
+    printed: str = ""
+    has_freed_lock: bool = False
+
+    @property
+    def is_acknowledged(self) -> bool:
+        return all(write.outcome is Outcome.DONE for write in self.writes)
+
+    def __str__(self) -> str:
+        return f"{self.lock} at {self.store} (--strict{' --exact' * self.is_exact}, {self.habit.value}, exit code {self.code})"
+
+
+@dataclass(frozen=True)
+class Handover:
+    """Two holders' writes to the same data, around a change of the configuration."""
+
+    story: str
+    old: list[Request]
+    new: list[Request]
 
 
 @dataclass
@@ -133,6 +202,7 @@ class Calm:
     last_fault: str
     recoveries: list[Recovery]
     hiccups: list[Hiccup]
+    jobs: list[Job] = field(default_factory=list)
 
     def longest(self) -> Recovery:
         return max(self.recoveries, key=lambda recovery: recovery.seconds)

@@ -6,10 +6,12 @@ from collections import Counter
 from pathlib import Path
 from statistics import median
 
+import episodes
 from checker import Finding, Kind
+from faults import CHANGED
 from journal import Journal
 from options import OLD_VERSION
-from records import Calm, Order, Outcome, family_of
+from records import Calm, Habit, Order, Outcome, Request, Work, family_of
 from setting import LOGS, RECOVERY_BOUND
 from world import World
 
@@ -24,6 +26,7 @@ def violations(findings: list[Finding]) -> list[Finding]:
 
 def summary(world: World, journal: Journal, calms: list[Calm], findings: list[Finding]) -> str:
     lines = [*_writes(world, journal), "", *_pauses(world, journal), "", *_recoveries(calms), ""]
+    lines += [*_answers(world, answers_tested(world, journal, calms)), ""]
     lines += [f"{count:7}  {what}" for what, count, _ in coverage(world, journal)]
     lines += ["", f"faults: {world.faults.total()}"]
     lines += [f"{count:7}  {kind}" for kind, count in sorted(world.faults.items())]
@@ -38,7 +41,7 @@ def summary(world: World, journal: Journal, calms: list[Calm], findings: list[Fi
 
 def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
     """What the run has tested, how often, and whether a long run with these options must have it."""
-    writes = [request for request in journal.requests.values() if request.is_write]
+    writes = _fenced_writes(journal)
     done = [write for write in writes if write.outcome is Outcome.DONE]
     short = [write.resources[0] for write in done if family_of(write.resources[0])]
     resets = Counter(reset.is_floor for reset in journal.resets if reset.is_acknowledged)
@@ -57,10 +60,32 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
         ("resets of a mark", resets[False], forgets),
         ("resets of a floor", resets[True], all_serve and any(store.lowered for store in world.stores)),
         ("resets that were not acknowledged", len(journal.resets) - resets.total(), False),
+        ("reloads of the three gates with a changed file", world.faults[CHANGED], True),
         ("logins of gates at etcd", sum(member.logins() for member in world.etcd.members), world.etcd.has_logins),
         (f"acknowledged writes through a gate of {OLD_VERSION}", old, all_serve and bool(world.old)),
         *((f"the same through this build with version: {version}", versions[version], all_serve) for version in (1, 2)),
     ]
+
+
+def answers_tested(world: World, journal: Journal, calms: list[Calm]) -> dict[str, dict[str, int]]:
+    """For each kind of work that each run must have, its count at each store that can have it."""
+    done = [request for request in journal.requests.values() if request.outcome is Outcome.DONE]
+    jobs = [job for job in journal.jobs if job.writes]
+    careless = [job for job in jobs if job.habit is Habit.IGNORES]
+    kinds = {
+        "acknowledged writes without a lock": [write for write in done if write.work is Work.UNLOCKED],
+        "acknowledged writes under mode: observe": [write for write in done if write.work is Work.OBSERVED],
+        "jobs under --strict": [job for job in jobs if not job.is_exact],
+        "jobs under --strict --exact": [job for job in jobs if job.is_exact],
+        "jobs that have ignored an error": [job for job in careless if not job.is_acknowledged],
+        "jobs with 0 in a calm period": [job for calm in calms for job in calm.jobs if job.code == 0],
+    }
+    names = [store.name for store in world.stores]
+    counts = {kind: {name: sum(one.store == name for one in found) for name in names} for kind, found in kinds.items()}
+    for episode in episodes.KINDS:
+        if stores := episode.stores_among(world.stores):
+            counts[f"episodes: {episode.name}"] = {store.name: journal.episodes[episode.name, store.name] for store in stores}
+    return counts
 
 
 def note(journal: Journal, orders: dict[str, Order], findings: list[Finding]) -> None:
@@ -73,6 +98,10 @@ def note(journal: Journal, orders: dict[str, Order], findings: list[Finding]) ->
             for resource, effects in order.writes.items():
                 for effect in effects:
                     print(f"{effect.at:.3f}", store, resource, journal.requests.get(effect.id, effect.id), file=file)
+    with (LOGS / "jobs.log").open("w") as file:
+        for job in journal.jobs:
+            print(f"{job.began:.3f} {job.ended:.3f} {job}", file=file)
+            print(*(f"{write} {write.detail}" for write in job.writes), job.printed, sep="\n", file=file)
     (LOGS / "resets.log").write_text("".join(f"{reset}\n" for reset in journal.resets))
     (LOGS / "findings.log").write_text("".join(f"{finding.kind.value}: {finding.text}\n" for finding in findings))
 
@@ -85,8 +114,18 @@ def keep_logs(folder: Path, seed: int) -> None:
     print(f"logs: {kept}")
 
 
+def _fenced_writes(journal: Journal) -> list[Request]:
+    return [request for request in journal.requests.values() if request.is_write and request.work is Work.FENCED]
+
+
+def _answers(world: World, counts: dict[str, dict[str, int]]) -> list[str]:
+    names = [store.name for store in world.stores]
+    head, *lines = _table(["answers", *names], [["", *(str(own.get(name, "-")) for name in names)] for own in counts.values()])
+    return [head, *(f"{line}   {kind}" for line, kind in zip(lines, counts))]
+
+
 def _writes(world: World, journal: Journal) -> list[str]:
-    counts = Counter((request.store, request.outcome) for request in journal.requests.values() if request.is_write)
+    counts = Counter((request.store, request.outcome) for request in _fenced_writes(journal))
     rows = [[store.name, *(str(counts[store.name, outcome]) for outcome in Outcome)] for store in world.stores]
     return _table(["writes", *(outcome.value for outcome in Outcome)], rows)
 

@@ -1,8 +1,9 @@
 """Tries to break three gates on three members of etcd, in front of real stores. `.ci/chaos` starts this.
 
-sandbox, network, etcd, gates, stores/ and the relays are the servers, and world is all of them. holders and short_locks
-are the load. faults is what goes wrong, and schedule says when. recovery and health are the calm periods in between.
-checker judges the stores' order of writes and the waits, and trial is one run.
+sandbox, network, etcd, gates, stores/ and the relays are the servers, and world is all of them. holders, short_locks,
+writers and held_jobs are the load. faults is what goes wrong, and schedule says when. episodes/ aims faults and changes
+at single writes. recovery and health are the calm periods in between. checker and answers judge the stores' order of
+writes, the waits and the exit codes, and trial is one run.
 """
 
 import json
@@ -16,6 +17,7 @@ from pathlib import Path
 
 import admin
 import etcd
+import held_jobs
 import program
 import sandbox
 from options import OLD_VERSION, Options, parse
@@ -31,7 +33,7 @@ def main() -> int:
     options = parse(list(LAST_FAULTS))
     os.environ["PATH"] = os.pathsep.join([*other_etcd(), os.environ["PATH"], "/usr/sbin", "/sbin"])
     of_stores = [name for store in options.stores for name in KINDS[store].programs]
-    if obstacle := sandbox.obstacle([*etcd.PROGRAMS, *admin.PROGRAMS, *of_stores]):
+    if obstacle := sandbox.obstacle([*etcd.PROGRAMS, *admin.PROGRAMS, *held_jobs.PROGRAMS, *of_stores]):
         print(f"chaos: {obstacle}")
         return SKIPPED
     options = replace(options, old=find_old(options), program=find_program(options))

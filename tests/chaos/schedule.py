@@ -83,10 +83,12 @@ class Schedule:
         long = [_with(Fault.under_long_statements, step=step) for step in _UNDER_LONG_STATEMENTS if has_long]
         restarts = [_with(end, store=store) for store in world.stores for end in (Fault.stop_store, Fault.kill_store)]
         tracks = [*_TRACKS, (long, 15), *([(_SLOWNESS, 30), (restarts, 30)] if is_full else [])]
+        if not world.options.mistakes:
+            tracks.append(([Fault.change_gate], 30))
         randoms = [Random(f"{seed} {number}") for number in range(len(tracks))]
-        self._tracks = [Track(_shuffled(steps, own), rest, own) for (steps, rest), own in zip(tracks, randoms) if steps]
+        self._tracks = [Track(shuffled(steps, own), rest, own) for (steps, rest), own in zip(tracks, randoms) if steps]
         self._random = Random(f"{seed} last")
-        self.last_faults = _shuffled(list(LAST_FAULTS) if is_full else ["overlapping_faults"], self._random)
+        self.last_faults = shuffled(list(LAST_FAULTS) if is_full else ["overlapping_faults"], self._random)
 
     async def inflict(self, seconds: float, last_fault: str) -> None:
         """Returns when all faults are lifted."""
@@ -117,7 +119,7 @@ def _with(method: Callable[..., Awaitable[None]], **arguments: object) -> Step:
     return update_wrapper(partial(method, **arguments), method)
 
 
-def _shuffled(kinds: list[T], random: Random) -> Iterator[T]:
+def shuffled(kinds: list[T], random: Random) -> Iterator[T]:
     """Each kind comes once before any comes again."""
     while True:
         yield from random.sample(kinds, len(kinds))

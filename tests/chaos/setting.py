@@ -4,6 +4,8 @@ from pathlib import Path
 
 OWNER_TTL = 3
 SETTLE_AFTER = 2
+# A reload or a restart can give a listener this one. SLACK covers the difference.
+OTHER_SETTLE_AFTER = 2.2
 DRAIN_TIMEOUT = 2
 # No relay delivers bytes that it has had for longer. The rest of `settle_after` is for the store.
 DELAY_MAX = 0.8 * SETTLE_AFTER
@@ -38,6 +40,7 @@ LONG_RUN = 300
 PATIENCE = 120
 
 PREFIX = "/chaos/"
+EPISODES_PREFIX = "/episodes/"
 ETCD_USER = "gate"
 ETCD_PASSWORD = "password-of-the-gates"
 

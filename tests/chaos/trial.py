@@ -11,17 +11,21 @@ import traceback
 from contextlib import suppress
 from signal import SIGKILL, SIGTERM
 
+import answers
 import checker
 import health
 import report
 import sandbox
+import writers
 from checker import Finding, Kind, Marks
+from episodes import Episodes
 from faults import log
+from held_jobs import Jobs
 from holders import Holders
 from journal import Journal
 from options import TARGET, Options
 from process import Failure
-from records import Calm
+from records import Calm, Order
 from recovery import Probes
 from schedule import Schedule
 from setting import (
@@ -49,11 +53,14 @@ class Trial:
         is_full = options.seconds >= FULL_RUN and not options.mistakes
         self.schedule = Schedule(self.world, self.journal, options.seed, is_full)
         self.probes = Probes(self.world, self.journal, options.seed)
+        self.jobs = Jobs(self.world, self.journal)
+        self.episodes = Episodes(self.world, self.journal, self.jobs)
         self.calms: list[Calm] = []
 
     async def run(self) -> bool:
         """True if the gate has kept its promises."""
         await self._start()
+        await self.jobs.start()
         findings = []
         try:
             await self._alternate()
@@ -70,7 +77,9 @@ class Trial:
                 await self.world.revive(gate)
             findings += [Finding(Kind.CRASH, f"{gate.name}: {line}") for line in gate.panics()]
         findings += checker.crashes(self.world.exits, self.supervisor.pauses, KILL_GRACE)
-        findings += self.world.findings + checker.check(self.journal.requests, orders, SETTLE_AFTER, self._marks())
+        findings += self.world.findings + self._check(orders)
+        counts_of_answers = report.answers_tested(self.world, self.journal, self.calms)
+        findings += answers.untested(counts_of_answers, at_each_store=self.options.seconds >= LONG_RUN)
         if self.options.seconds >= LONG_RUN:
             counts = report.coverage(self.world, self.journal)
             findings += [Finding(Kind.UNTESTED, what) for what, count, is_needed in counts if is_needed and not count]
@@ -98,6 +107,17 @@ class Trial:
         report.note(self.journal, await self.world.orders(), [])
         return False
 
+    def _check(self, orders: dict[str, Order]) -> list[Finding]:
+        gates = {gate.name: gate for gate in self.world.gates}
+        for request in self.journal.requests.values():
+            request.has_old_gate = request.gate in gates and gates[request.gate].was_old(request.sent, request.ended)
+        return [
+            *checker.check(self.journal.requests, orders, SETTLE_AFTER, self._marks()),
+            *answers.false_successes(self.journal.jobs, orders),
+            *(finding for calm in self.calms for finding in answers.failed_jobs(calm, RECOVERY_BOUND)),
+            *answers.late_after_changes(self.journal.handovers, orders),
+        ]
+
     def _marks(self) -> Marks:
         return Marks(FORGET_AFTER, self.journal.resets)
 
@@ -122,6 +142,7 @@ class Trial:
             await self._strain(min(left, FAULTY_PERIOD), last_fault)
             await self._mend()
             self.calms.append(await self.probes.calm(last_fault))
+            await self.jobs.calm(self.calms[-1])
             left = end - time.monotonic()
 
     async def _strain(self, seconds: float, last_fault: str) -> None:
@@ -132,6 +153,12 @@ class Trial:
             # A hunt reads all resources every few seconds, so their number must not grow.
             if not self.options.mistakes:
                 loads.append(tasks.create_task(ShortLocks(self.world, self.journal, seed).work()))
+                loads.append(tasks.create_task(writers.work(self.world, self.journal, seed)))
+                loads.append(tasks.create_task(self.jobs.work(seed)))
+                if not self.calms:
+                    tasks.create_task(self.episodes.play_each_kind())
+                if self.options.seconds >= FULL_RUN:
+                    loads.append(tasks.create_task(self.episodes.work()))
             await self.schedule.inflict(seconds, last_fault)
             for load in loads:
                 load.cancel()

@@ -14,10 +14,12 @@ from process import Daemon, call, insist
 from records import Exit, Order
 from setting import PATIENCE
 from stores import KINDS
+from variants import Variants
 
 
 class World:
     def __init__(self, options: Options) -> None:
+        self.options = options
         self.program = options.program
         self.old = options.old
         self.active = options.active
@@ -37,9 +39,10 @@ class World:
 
     async def start(self) -> None:
         for gate in self.gates:
-            gate.configure(self.etcd, self.stores, self.active)
+            gate.configure(self.etcd, Variants(self.stores, gate.host, self.options), self.active)
         await call([self.program, "check", "-c", str(self.gates[0].file)])
         await self.network.build()
+        await self.network.name_hosts()
         await asyncio.gather(self.etcd.start(), *(store.start() for store in self.stores))
         await asyncio.gather(*(gate.start() for gate in self.gates))
 

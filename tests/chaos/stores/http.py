@@ -1,6 +1,5 @@
 """nginx with WebDAV. It has one process, so its access log has the order of its writes and reads."""
 
-import asyncio
 import json
 from contextlib import closing
 
@@ -11,13 +10,14 @@ from sandbox import NOT_AS_ROOT
 from setting import DATA, LOGS
 
 from stores.store import (
-    RELAY_PORT,
     SERVER_PORT,
+    Address,
     Client,
     Json,
     Refusal,
     Resources,
     Store,
+    StoreError,
     fences,
     label,
     whole_lines,
@@ -47,7 +47,7 @@ class HttpClient(Client):
         head = self._head("PUT", label(self.resources), number, len(first + rest))
         if pause:
             self.send(head + first)
-            await asyncio.sleep(pause)
+            await self.rest(pause)
             self.send(rest)
         else:
             self.send(head + first + rest)
@@ -58,8 +58,9 @@ class HttpClient(Client):
         await self._answer()
 
     def _head(self, method: str, file: str, number: int, length: int) -> bytes:
-        fields = f"Host: store\r\nFencing-Token: {self.token}\r\nNumber: {number}\r\nContent-Length: {length}"
-        return f"{method} /{file} HTTP/1.1\r\n{fields}\r\n\r\n".encode()
+        token = f"Fencing-Token: {self.token}\r\n" if self.token else ""
+        fields = f"Host: {self.address}:{self.port}\r\n{token}Number: {number}\r\nContent-Length: {length}"
+        return f"{method} /{file}?number={number} HTTP/1.1\r\n{fields}\r\n\r\n".encode()
 
     async def _answer(self) -> None:
         status, *lines = (await self.reader.readuntil(b"\r\n\r\n")).decode().lower().strip().split("\r\n")
@@ -67,15 +68,18 @@ class HttpClient(Client):
         body = await self.reader.readexactly(int(fields.get("content-length", 0)))
         if "fencegate-reason" in fields:
             problem = json.loads(body)
-            raise (Refusal if problem.get("applied") == "no" else Failure)(f"{problem['reason']}: {problem['detail']}")
+            says_try_again = status.split()[1] == "503" or problem["reason"] == "upstream-unreachable"
+            is_refusal = says_try_again or problem.get("applied") == "no"
+            raise (Refusal if is_refusal else Failure)(f"{problem['reason']}: {problem['detail']}")
         if not status.split()[1].startswith("2"):
-            raise Failure(status)
+            raise (StoreError if "nginx" in fields.get("server", "") else Failure)(status)
 
 
 class Http(Store):
     name = "http"
     programs = ("nginx",)
     port = 8080
+    scheme = "http"
 
     async def start_server(self) -> None:
         FOLDER.mkdir()
@@ -97,8 +101,8 @@ class Http(Store):
     async def read_order(self) -> Order:
         # nginx logs a request after its answer. It takes this one only when it has done that for all before it.
         await self.ping()
-        order = Order({resource: [] for resource in self.resources})
-        claims = {f"/{label(claim)}": claim for claim in self.claims}
+        order = Order({resource: [] for resource in (*self.resources, *self.data.values())})
+        claims = {f"/{label(claim)}": claim for claim in (*self.claims, *((data,) for data in self.data.values()))}
         for line in whole_lines(ACCESS_LOG):
             at, method, path, status, number = line.rsplit(" ", 4)
             for resource in claims[path] if status.startswith("2") else ():
@@ -113,7 +117,16 @@ class Http(Store):
             {"name": label(claim), "match": {"path": f"/{label(claim)}"}} | fences(claim, {"header": "Fencing-Token"})
             for claim in self.claims
         ]
-        return [self.listener(gate, rules, url=f"http://{self.host.address}:{RELAY_PORT}", response_timeout="5s")]
+        return [self.listener(gate, rules, response_timeout="5s")]
+
+    def matching(self, data: str, scope: str) -> Json:
+        return {"match": {"path": f"/{data}"}, "token": {"header": "Fencing-Token"}}
+
+    def client_at(self, address: Address, data: str, token: int, scope: str) -> Client:
+        return HttpClient(*address, (data,), token)
+
+    def via(self, port: int) -> str:
+        return f"http://127.0.0.1:{port}"
 
     def client(self, gate: Host, resources: Resources, token: int) -> Client:
         return HttpClient(gate.address, self.port, resources, token)

@@ -1,6 +1,5 @@
 """MariaDB. The trigger runs with the statement, so a transaction locks its resource from its write to its commit."""
 
-import asyncio
 import struct
 
 from process import call, insist
@@ -38,7 +37,7 @@ class MysqlClient(SqlClient):
     async def open(self) -> None:
         await super().open()
         await self._packet()
-        has_token = self.resources and self.scope == "session"
+        has_token = self.token and self.scope == "session"
         attributes = _counted(b"fencing_token") + _counted(b"%d" % self.token) if has_token else b""
         login = f"{self.user}\0\0chaos\0mysql_native_password\0".encode()
         self._send(1, struct.pack("<IIB23x", CAPABILITIES, 1 << 24, 45) + login + _counted(attributes))
@@ -56,7 +55,10 @@ class MysqlClient(SqlClient):
         await self.query(f"INSERT INTO effects (resource, number) SELECT {row} FROM latch FOR UPDATE")
 
     async def finish(self, statement: str, pause: float) -> list[list[str]]:
-        await asyncio.sleep(pause)
+        if not self.token:
+            return await super().finish(statement, pause)
+        # A paused holder must not keep its successor from the counter's row.
+        await self.rest(pause)
         return await super().finish(statement, 0)
 
     async def query(self, text: str) -> list[list[str]]:
@@ -89,6 +91,8 @@ class Mysql(SqlStore):
     port = 3307
     client_kind = MysqlClient
     token_source = ("connection_attribute", "fencing_token")
+    resource_source = ("connection_attribute", "fencing_resource")
+    database = "chaos"
     no_idle_limit = "SET idle_write_transaction_timeout = 0"
     count_blocked = "SELECT count(*) FROM information_schema.processlist WHERE info LIKE 'INSERT%latch%'"
 

@@ -40,7 +40,7 @@ class PostgresClient(SqlClient):
     async def open(self) -> None:
         await super().open()
         words = ["user", self.user, "database", "postgres"]
-        if self.resources and self.scope == "session":
+        if self.token and self.scope == "session":
             words += ["options", f"-c fencegate.token={self.token}"]
         body = "\0".join([*words, "", ""]).encode()
         self.send(struct.pack("!IHH", len(body) + 8, 3, 0) + body)
@@ -69,7 +69,8 @@ class PostgresClient(SqlClient):
             if kind == b"D":
                 rows.append(_values(body[2:]))
             if kind == b"E":
-                raise error(next(part[1:] for part in body.decode().split("\0") if part.startswith("M")))
+                fields = {part[:1]: part[1:] for part in body.decode().split("\0")}
+                raise error(fields["M"], code_says_try_again=fields["C"] == "57P03")
             if (kind, body) == (b"C", b"ROLLBACK\0"):
                 raise Failure("the commit was a rollback")
 
@@ -81,6 +82,8 @@ class Postgres(SqlStore):
     families = ("postgres_orders/",)
     client_kind = PostgresClient
     token_source = ("startup_option", "fencegate.token")
+    resource_source = ("startup_option", "fencegate.resource")
+    database = "postgres"
     no_idle_limit = "SET idle_in_transaction_session_timeout = 0"
     count_blocked = f"SELECT count(*) FROM {BLOCKED}"
     stop_signal = SIGINT

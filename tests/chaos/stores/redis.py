@@ -1,21 +1,24 @@
 """Redis, behind a listener for its protocol or for plain TCP. Each resource is a stream."""
 
-import asyncio
 from contextlib import closing
 from typing import Any, ClassVar
 
 from network import Host
 from process import Failure
-from records import Effect, Order, family_of
+from records import Effect, Order, Work, family_of
 from setting import DATA
 
 from stores.store import (
+    SCOPES,
     SERVER_PORT,
+    SESSION,
+    Address,
     Client,
     Json,
     Refusal,
     Resources,
     Store,
+    StoreError,
     fences,
     forgetting_rule,
     label,
@@ -44,7 +47,7 @@ class PlainClient(Client):
 
     async def transact(self, commands: list[str], pause: float) -> Any:
         await self.run("MULTI", *commands)
-        await asyncio.sleep(pause)
+        await self.rest(pause)
         return (await self.run("EXEC"))[-1]
 
     async def run(self, *commands: str) -> Any:
@@ -56,8 +59,9 @@ class PlainClient(Client):
         line = (await self.reader.readuntil(b"\r\n")).decode()
         kind, text = line[0], line[1:-2]
         if kind == "-":
-            is_refusal = text.startswith(("FENCED", "EXECABORT")) and not text.startswith("FENCED upstream")
-            raise (Refusal if is_refusal else Failure)(text)
+            if text.startswith(("FENCED upstream failed", "FENCED upstream timeout")):
+                raise Failure(text)
+            raise (Refusal if "FENCED" in text else StoreError)(text)
         if kind == "*":
             return [await self._reply() for _ in range(int(text))]
         if kind == "$":
@@ -93,6 +97,8 @@ class Redis(Store):
     lowered = "redis_lowered/"
     families: ClassVar[tuple[str, ...]] = ("redis_orders/", lowered)
     has_pool = True
+    scopes: ClassVar[tuple[str, ...]] = SCOPES
+    gives_proof = True
 
     async def start_server(self) -> None:
         folder = DATA / self.name
@@ -108,7 +114,7 @@ class Redis(Store):
     async def read_order(self) -> Order:
         client, order = PlainClient(self.host.address, SERVER_PORT, (), 0), Order()
         await client.open()
-        for resource in (*self.resources, *self.short_lived):
+        for resource in (*self.resources, *self.data.values(), *self.short_lived):
             entries = await client.run(f"XRANGE {resource} - +")
             order.writes[resource] = [
                 Effect(int(write.strip("#")), int(at.split("-")[0]) / 1000) for at, (_, write) in entries
@@ -134,12 +140,24 @@ class Redis(Store):
         kind = TransactionClient if self.busy[1] in resources or family_of(resources[0]) else SessionClient
         return kind(gate.address, self.port, resources, token)
 
+    def matching(self, data: str, scope: str) -> Json:
+        return {"match": {"keys": data}, "scope": scope, "token": {"connection": True}}
+
+    def client_at(self, address: Address, data: str, token: int, scope: str) -> Client:
+        with_token = SessionClient if scope == SESSION else TransactionClient
+        return (with_token if token else PlainClient)(*address, (data,), token)
+
+    def via(self, port: int) -> str:
+        return f"redis://127.0.0.1:{port}"
+
 
 class Tcp(Redis):
     name = "tcp"
     port = 7100
     lowered = ""
     families = ()
+    scopes = (SESSION,)
+    gives_proof = False
 
     def __init__(self, host: Host) -> None:
         super().__init__(host)
@@ -154,6 +172,18 @@ class Tcp(Redis):
 
     def client(self, gate: Host, resources: Resources, token: int) -> Client:
         return PrefaceClient(gate.address, self.port + self.claims.index(resources), resources, token)
+
+    def response_timeout(self, span: str) -> Json:
+        return {}
+
+    def matching(self, data: str, scope: str) -> Json:
+        return {"token": {"preface": True}}
+
+    def client_at(self, address: Address, data: str, token: int, scope: str) -> Client:
+        return (PrefaceClient if token else PlainClient)(*address, (data,), token)
+
+    def via(self, port: int) -> str:
+        return f"tcp://127.0.0.1:{port}/{self.data[Work.JOB]}"
 
 
 def _encode(command: str) -> str:

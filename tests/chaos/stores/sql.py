@@ -4,29 +4,32 @@ A trigger gives each write the next place of its resource. The counter's row sta
 places are the order of the commits. The user's name selects the rule, and with it the resources and the scope.
 """
 
-import asyncio
 from abc import abstractmethod
 from contextlib import ExitStack
+from typing import ClassVar
 
 from network import Host
 from process import Failure
-from records import Effect, Order, family_of
+from records import Effect, Order, Work, family_of
 from setting import RESPONSE_TIMEOUT_MAX
 
 from stores.store import (
+    SCOPES,
     SERVER_PORT,
+    SESSION,
+    Address,
     Client,
     Json,
     Refusal,
     Resources,
     Store,
+    StoreError,
     fences,
     forgetting_rule,
     label,
 )
 
 ADMIN = "admin"
-SCOPES = ("session", "transaction")
 # Long statements wait for its only row.
 LATCH = ["CREATE TABLE latch (n int PRIMARY KEY)", "INSERT INTO latch VALUES (0)"]
 
@@ -47,17 +50,18 @@ class SqlClient(Client):
         return int((await self._run(f"SELECT places FROM counters WHERE resource = '{self.resources[0]}'", 0))[0][0])
 
     async def _run(self, statement: str, pause: float) -> list[list[str]]:
-        if self.scope == "session" and not pause:
+        presents = self.scope == "transaction" and self.token
+        if not presents and not pause:
             return await self.query(statement)
         await self.query("BEGIN")
-        if self.scope == "transaction":
+        if presents:
             await self.query(self.present())
         return await self.finish(statement, pause)
 
     async def finish(self, statement: str, pause: float) -> list[list[str]]:
         """Runs the statement in the open transaction, and commits it."""
         rows = await self.query(statement)
-        await asyncio.sleep(pause)
+        await self.rest(pause)
         await self.query("COMMIT")
         return rows
 
@@ -78,7 +82,12 @@ class SqlClient(Client):
 
 class SqlStore(Store):
     client_kind: type[SqlClient]
+    scopes = SCOPES
+    gives_proof = True
+    gate_user: ClassVar[Json] = {"username": ADMIN}
+    database: str
     token_source: tuple[str, str]
+    resource_source: tuple[str, str]
     # What lets a transaction rest without a limit, and what counts the statements that wait for the latch.
     no_idle_limit: str
     count_blocked: str
@@ -88,10 +97,12 @@ class SqlStore(Store):
         self.slow = (f"{self.name}_slow",)
 
     def users(self) -> list[str]:
-        return [user(claim, scope) for claim in (*self.claims, self.slow) for scope in SCOPES]
+        claims = (*self.claims, self.slow, *((data,) for data in self.data.values()))
+        return [user(claim, scope) for claim in claims for scope in SCOPES]
 
     def counters(self) -> str:
-        return "INSERT INTO counters VALUES " + ", ".join(f"('{resource}', 0)" for resource in self.resources + self.slow)
+        resources = (*self.resources, *self.slow, *self.data.values())
+        return "INSERT INTO counters VALUES " + ", ".join(f"('{resource}', 0)" for resource in resources)
 
     async def administer(self, *statements: str) -> list[list[str]]:
         client = self.client_kind(self.host.address, SERVER_PORT, (), 0)
@@ -126,7 +137,7 @@ class SqlStore(Store):
 
     def listeners(self, gate: Host) -> list[Json]:
         # One gate has no user of its own, and needs the logins of holders for its proof.
-        own_user = {} if gate.name.endswith("3") else {"username": ADMIN}
+        own_user = {} if gate.name.endswith("3") else self.gate_user
         # No gate has a user for this URL. It leads past the relay, so the checker excuses no late write as slow.
         direct = f"tcp://{self.host.address}:{SERVER_PORT}"
         # If clients named the resources, the floor and the need for this store's proof would cover those of all stores.
@@ -140,6 +151,17 @@ class SqlStore(Store):
 
     def client(self, gate: Host, resources: Resources, token: int) -> Client:
         return self.client_kind(gate.address, self.port + (resources == self.slow), resources, token)
+
+    def matching(self, data: str, scope: str) -> Json:
+        return {"match": {"user": user((data,), scope)}, "scope": scope, "token": dict([self.token_source])}
+
+    def client_at(self, address: Address, data: str, token: int, scope: str) -> Client:
+        client = self.client_kind(*address, (data,), token)
+        client.scope, client.user = scope, user((data,), scope)
+        return client
+
+    def via(self, port: int) -> str:
+        return f"{self.name}://{user((self.data[Work.JOB],), SESSION)}@127.0.0.1:{port}/{self.database}"
 
     def _rules(self, claims: list[Resources]) -> list[Json]:
         return [
@@ -158,8 +180,9 @@ def user(resources: Resources, scope: str) -> str:
     return f"{label(resources)}_{scope}"
 
 
-def error(text: str) -> Exception:
-    is_refusal = text.startswith("fencegate: ") and not text.startswith(
-        ("fencegate: upstream-failed", "fencegate: upstream-timeout")
-    )
+def error(text: str, code_says_try_again: bool = False) -> Exception:
+    if not text.startswith("fencegate"):
+        return StoreError(text)
+    is_unknown = text.startswith(("fencegate: upstream-failed", "fencegate: upstream-timeout"))
+    is_refusal = code_says_try_again or (text.startswith("fencegate: ") and not is_unknown)
     return Refusal(text) if is_refusal else Failure(text)

@@ -4,13 +4,14 @@ import asyncio
 import sys
 from abc import ABC, abstractmethod
 from asyncio import StreamReader, StreamWriter
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from signal import SIGKILL, SIGTERM, Signals
 from typing import Any, ClassVar
 
 from network import Host
-from process import Daemon, insist
-from records import Order
+from process import Daemon, Failure, insist
+from records import Order, Work
 from setting import DRAIN_TIMEOUT, FORGET_AFTER, LOGS, SETTLE_AFTER
 
 # Gates connect to the relay. The server's own port is for the relay and the checker.
@@ -18,13 +19,23 @@ RELAY_PORT = 7000
 SERVER_PORT = 7001
 # One resource covers all stores.
 SHARED = "shared"
+NO_TOKEN = 0
+SESSION, TRANSACTION = SCOPES = ("session", "transaction")
 
 Json = dict[str, Any]
 Resources = tuple[str, ...]
+Address = tuple[str, int]
+
+# What the rule for a kind of work has besides its resource and its token.
+RULE_KEYS: dict[Work, Json] = {Work.UNLOCKED: {"missing": "pass"}, Work.OBSERVED: {"mode": "observe"}}
 
 
 class Refusal(Exception):
     """The gate says that the request has had no effect. The text has its reason."""
+
+
+class StoreError(Failure):
+    """The store itself has answered with an error."""
 
 
 class Client(ABC):
@@ -38,6 +49,8 @@ class Client(ABC):
         self.port = port
         self.resources = resources
         self.token = token
+        # What happens during the pause in a write.
+        self.rest: Callable[[float], Awaitable[None]] = asyncio.sleep
 
     async def open(self) -> None:
         self.reader, self.writer = await asyncio.open_connection(self.address, self.port)
@@ -69,6 +82,11 @@ class Store(ABC):
     lowered: ClassVar[str] = ""
     # Whether one connection can serve all of them.
     has_pool: ClassVar[bool] = False
+    scopes: ClassVar[tuple[str, ...]] = (SESSION,)
+    gives_proof: ClassVar[bool] = False
+    # The keys of `upstream` that give a gate its own user.
+    gate_user: ClassVar[Json] = {}
+    scheme: ClassVar[str] = "tcp"
     # What stops the server cleanly, without a wait for its clients.
     stop_signal: ClassVar[Signals] = SIGTERM
 
@@ -83,6 +101,8 @@ class Store(ABC):
         # The resource of long statements, if the store has such.
         self.slow: Resources = ()
         self.resources = (*self.busy, self.rare, self.steady, SHARED)
+        # The file, key or rows of each other kind of work.
+        self.data = {work: f"{self.name}_{work.value}" for work in Work if work is not Work.FENCED}
         self.short_lived: list[str] = []
         # What one request can name.
         self.claims: list[Resources] = [*((resource,) for resource in self.resources), self.busy]
@@ -125,13 +145,45 @@ class Store(ABC):
         await self.server.start()
 
     def listener(self, gate: Host, rules: list[Json], **upstream: str) -> Json:
+        url = f"{self.scheme}://{self.host.address}:{RELAY_PORT}"
         return {
             "name": self.name,
             "protocol": self.name,
             "bind": f"{gate.address}:{self.port}",
-            "upstream": {"url": f"tcp://{self.host.address}:{RELAY_PORT}", "settle_after": f"{SETTLE_AFTER}s", **upstream},
+            "upstream": {"url": url, "settle_after": f"{SETTLE_AFTER}s", **upstream},
             "rules": [rule | {"drain_timeout": f"{DRAIN_TIMEOUT}s"} for rule in rules],
         }
+
+    def address_for(self, work: Work, gate: Host) -> Address:
+        return gate.address, self.port + 10 + list(Work).index(work)
+
+    def scope_for(self, work: Work) -> str:
+        """Work without a lock is that of a pool."""
+        return self.scopes[-1] if work is Work.UNLOCKED else SESSION
+
+    def listener_for(self, work: Work, gate: Host) -> Json:
+        rule = self.rule_for(work, self.scope_for(work))
+        listener = self.listener(gate, [rule], **self.response_timeout("5s"))
+        return listener | {"name": self.data[work], "bind": "{}:{}".format(*self.address_for(work, gate))}
+
+    def rule_for(self, work: Work, scope: str) -> Json:
+        data = self.data[work]
+        return {"name": data, "resource": data} | self.matching(data, scope) | RULE_KEYS.get(work, {})
+
+    def response_timeout(self, span: str) -> Json:
+        return {"response_timeout": span}
+
+    @abstractmethod
+    def matching(self, data: str, scope: str) -> Json:
+        """The keys of a rule that find the writes to this data, and their token."""
+
+    @abstractmethod
+    def client_at(self, address: Address, data: str, token: int, scope: str) -> Client:
+        """For a rule with the keys of `matching`."""
+
+    @abstractmethod
+    def via(self, port: int) -> str:
+        """A job's URL for a gate at this local port."""
 
     @abstractmethod
     async def start_server(self) -> None: ...

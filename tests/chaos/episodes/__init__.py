@@ -1,0 +1,102 @@
+"""Episodes aim one fault or one change of the configuration at one write, which chance would seldom hit.
+
+They run beside the faults, at the same stores and the same etcd. Each has gates of its own, always of the present build.
+"""
+
+import asyncio
+import itertools
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from random import Random
+
+from faults import log
+from held_jobs import Jobs
+from journal import Journal
+from process import Failure, insist
+from records import Work
+from schedule import shuffled
+from stores.store import Store
+from world import World
+
+from episodes import changes, outages
+from episodes.stage import Stage
+
+
+@dataclass(frozen=True)
+class Episode:
+    name: str
+    play: Callable[[Stage], Awaitable[None]]
+    # Where each run plays it, if the run has that store.
+    first_store: str
+    needs_proof: bool = False
+
+    def stores_among(self, stores: list[Store]) -> list[Store]:
+        able = [store for store in stores if store.gives_proof or not self.needs_proof]
+        return sorted(able, key=lambda store: store.name != self.first_store)
+
+
+KINDS = [
+    Episode("lost answer without a lock", partial(outages.lose_answer, Work.UNLOCKED), "postgres"),
+    Episode("lost answer under mode: observe", partial(outages.lose_answer, Work.OBSERVED), "mysql"),
+    Episode("outage under --strict", partial(outages.disturb_job, is_exact=False), "redis"),
+    Episode("outage under --strict --exact", partial(outages.disturb_job, is_exact=True), "postgres"),
+    Episode("settle_after raised", changes.raise_settle_after, "tcp"),
+    Episode("proof turned off", changes.turn_proof_off, "postgres", needs_proof=True),
+    Episode("address spelt differently", changes.respell_address, "redis"),
+    Episode("resource renamed", changes.rename, "http"),
+    Episode("resources merged", changes.merge, "mysql"),
+    Episode("listener removed and brought back", changes.bring_listener_back, "http"),
+]
+
+
+class Episodes:
+    def __init__(self, world: World, journal: Journal, jobs: Jobs) -> None:
+        self.world = world
+        self.journal = journal
+        self.jobs = jobs
+        self._numbers = itertools.count(1)
+        self._randoms = {store: Random(f"{world.options.seed} {store.name} episodes") for store in world.stores}
+        self._kinds = {
+            store: shuffled([kind for kind in KINDS if kind.stores_among([store])], random)
+            for store, random in self._randoms.items()
+        }
+        self._turns = {store: asyncio.Lock() for store in world.stores}
+
+    async def play_each_kind(self) -> None:
+        """Once, in its first form, and to its end. So even a short run on a busy machine has them all."""
+        async with asyncio.TaskGroup() as tasks:
+            for kind in KINDS:
+                if stores := kind.stores_among(self.world.stores):
+                    tasks.create_task(insist(partial(self._play, kind, stores[0], None)))
+
+    async def work(self) -> None:
+        """Plays all kinds at all stores, in random forms. Runs until it is cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            for store in self.world.stores:
+                tasks.create_task(self._work_at(store))
+
+    async def _work_at(self, store: Store) -> None:
+        random = self._randoms[store]
+        while True:
+            await asyncio.sleep(random.uniform(0, 3))
+            kind = next(self._kinds[store])
+            # Other faults can spoil an episode. The first of each kind is repeated, because a long run must have one.
+            for own in map(Random, itertools.count(random.getrandbits(32))):
+                with suppress(Failure, OSError, EOFError):
+                    await self._play(kind, store, own)
+                if self.journal.episodes[kind.name, store.name]:
+                    break
+                await asyncio.sleep(1)
+
+    async def _play(self, kind: Episode, store: Store, random: Random | None) -> None:
+        async with self._turns[store], Stage(self.jobs, store, f"episode{next(self._numbers)}", random) as stage:
+            stage.note(f"{kind.name} at {store.name}")
+            try:
+                await kind.play(stage)
+            except (Failure, OSError, EOFError) as failure:
+                log(f"left out {stage.story}: {failure!r}")
+                raise
+            self.journal.episodes[kind.name, store.name] += 1
+            log(stage.story)
