@@ -16,11 +16,11 @@ from random import Random
 from urllib.parse import urlsplit
 
 import health
-from balancer import after
 from checker import Finding, Kind
-from journal import Journal
+from holders import TIMEOUT
+from journal import Journal, Line
 from network import Host
-from process import Daemon, call, insist
+from process import Daemon, Failure, call, insist
 from records import Calm, Error, Habit, Job, Outcome, Work
 from setting import PATIENCE, RECOVERY_BOUND
 from stores.redis import PlainClient
@@ -141,17 +141,22 @@ class Jobs:
     async def _succeed_at(self, store: Store, calm: Calm) -> None:
         """A busy machine can excuse a failure, so another job follows it."""
         deadline = time.monotonic() + PATIENCE
-        # This gate has just served, so it is no standby.
-        gate = self.journal.locks[store.steady].gate
-        assert gate
         while time.monotonic() < deadline:
+            gate = await insist(partial(self._serving_gate, store))
             job = self.prepare(store, Habit.RETRIES, self._random.random() < 0.6)
             await self._run_through(job, store, gate, _write_twice)
             calm.jobs.append(job)
             if job.code == 0:
                 return
-            gate = after(gate, self.world.balancer.gates)
             await asyncio.sleep(2)
+
+    async def _serving_gate(self, store: Store) -> Host:
+        gate, holder = self._random.choice(self.world.balancer.gates), self.journal.locks[store.steady].newest
+        if self.world.active == "one" and holder:
+            with closing(Line(self.journal, holder, gate)) as line:
+                if (await line.send(TIMEOUT)).outcome is not Outcome.DONE:
+                    raise Failure(f"{gate.name} stands by")
+        return gate
 
     async def _run_through(self, job: Job, store: Store, gate: Host, script: Script) -> None:
         await self.run(job, store, gate.name, store.address_for(Work.JOB, gate), script)

@@ -84,7 +84,7 @@ class Schedule:
         restarts = [_with(end, store=store) for store in world.stores for end in (Fault.stop_store, Fault.kill_store)]
         tracks = [*_TRACKS, (long, 15), *([(_SLOWNESS, 30), (restarts, 30)] if is_full else [])]
         if not world.options.mistakes:
-            tracks.append(([Fault.change_gate], 30))
+            tracks.append(([Fault.change_gate], 15))
         randoms = [Random(f"{seed} {number}") for number in range(len(tracks))]
         self._tracks = [Track(shuffled(steps, own), rest, own) for (steps, rest), own in zip(tracks, randoms) if steps]
         self._random = Random(f"{seed} last")

@@ -132,7 +132,7 @@ class CheckerTest(HistoryTest):
         self.history.write(1, Outcome.REFUSED)
         self.history.send(2, Outcome.UNKNOWN)
         self.history.write(1, Outcome.STALE)
-        self.expect(Kind.REFUSED, Kind.REFUSED)
+        self.expect(Kind.TRY_AGAIN, Kind.REFUSED)
 
     def test_a_write_takes_effect_at_most_once(self) -> None:
         self.history.land(self.history.write(1))

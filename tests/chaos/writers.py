@@ -43,17 +43,21 @@ class Writer:
             self.close()
         return write.outcome is Outcome.DONE
 
+    async def connect(self) -> Client:
+        if not self._client:
+            self._client = self.store.client_at(self.address, self.store.data[self.work], self.token, self.scope)
+            await self._client.open()
+        return self._client
+
     def close(self) -> None:
         if self._client:
             self._client.close()
         self._client = None
 
     async def _exchange(self, write: Request, midway: Midway | None) -> None:
-        if not self._client:
-            self._client = self.store.client_at(self.address, write.resources[0], self.token, self.scope)
-            await self._client.open()
-        self._client.rest = lambda pause: midway() if midway and pause else asyncio.sleep(0)
-        await self._client.write(write.id, pause=1 if midway else 0)
+        client = await self.connect()
+        client.rest = lambda pause: midway() if midway and pause else asyncio.sleep(0)
+        await client.write(write.id, pause=1 if midway else 0)
 
 
 async def hesitate() -> None:

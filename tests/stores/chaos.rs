@@ -23,6 +23,8 @@ fn three_active_gates_let_no_late_write_through_while_things_go_wrong() {
 
 #[test]
 fn the_checker_finds_each_kind_of_violation() {
-    let printed = run(&mut script("tests/chaos/test_checker.py"));
-    assert_eq!(printed.code, Some(0), "{}{}", printed.out, printed.err);
+    for file in ["tests/chaos/test_checker.py", "tests/chaos/test_answers.py"] {
+        let printed = run(&mut script(file));
+        assert_eq!(printed.code, Some(0), "{}{}", printed.out, printed.err);
+    }
 }

@@ -40,13 +40,13 @@ class Episode:
 KINDS = [
     Episode("lost answer without a lock", partial(outages.lose_answer, Work.UNLOCKED), "postgres"),
     Episode("lost answer under mode: observe", partial(outages.lose_answer, Work.OBSERVED), "mysql"),
-    Episode("outage under --strict", partial(outages.disturb_job, is_exact=False), "redis"),
+    Episode("outage under --strict", partial(outages.disturb_job, is_exact=False), "http"),
     Episode("outage under --strict --exact", partial(outages.disturb_job, is_exact=True), "postgres"),
     Episode("settle_after raised", changes.raise_settle_after, "tcp"),
-    Episode("proof turned off", changes.turn_proof_off, "postgres", needs_proof=True),
+    Episode("proof turned off", changes.turn_proof_off, "mysql", needs_proof=True),
     Episode("address spelt differently", changes.respell_address, "redis"),
-    Episode("resource renamed", changes.rename, "http"),
-    Episode("resources merged", changes.merge, "mysql"),
+    Episode("resource renamed", changes.rename, "tcp"),
+    Episode("resources merged", changes.merge, "redis"),
     Episode("listener removed and brought back", changes.bring_listener_back, "http"),
 ]
 
@@ -64,12 +64,16 @@ class Episodes:
         }
         self._turns = {store: asyncio.Lock() for store in world.stores}
 
-    async def play_each_kind(self) -> None:
-        """Once, in its first form, and to its end. So even a short run on a busy machine has them all."""
+    async def try_each_kind(self) -> None:
+        """Once, in its first form."""
         async with asyncio.TaskGroup() as tasks:
-            for kind in KINDS:
-                if stores := kind.stores_among(self.world.stores):
-                    tasks.create_task(insist(partial(self._play, kind, stores[0], None)))
+            for kind, store in self._missing(at_each_store=False):
+                tasks.create_task(self._try(kind, store, None))
+
+    async def play_missing(self, at_each_store: bool) -> None:
+        """After the faults, so that even a busy machine leaves no kind out."""
+        for kind, store in self._missing(at_each_store):
+            await insist(partial(self._play, kind, store, None))
 
     async def work(self) -> None:
         """Plays all kinds at all stores, in random forms. Runs until it is cancelled."""
@@ -77,18 +81,22 @@ class Episodes:
             for store in self.world.stores:
                 tasks.create_task(self._work_at(store))
 
+    def _missing(self, at_each_store: bool) -> list[tuple[Episode, Store]]:
+        count = None if at_each_store else 1
+        needed = [(kind, store) for kind in KINDS for store in kind.stores_among(self.world.stores)[:count]]
+        return [(kind, store) for kind, store in needed if not self.journal.episodes[kind.name, store.name]]
+
     async def _work_at(self, store: Store) -> None:
-        random = self._randoms[store]
-        while True:
+        random, task = self._randoms[store], asyncio.current_task()
+        # In Python 3.11, `wait_for` can swallow a cancellation.
+        while task and not task.cancelling():
             await asyncio.sleep(random.uniform(0, 3))
-            kind = next(self._kinds[store])
-            # Other faults can spoil an episode. The first of each kind is repeated, because a long run must have one.
-            for own in map(Random, itertools.count(random.getrandbits(32))):
-                with suppress(Failure, OSError, EOFError):
-                    await self._play(kind, store, own)
-                if self.journal.episodes[kind.name, store.name]:
-                    break
-                await asyncio.sleep(1)
+            await self._try(next(self._kinds[store]), store, Random(random.random()))
+
+    async def _try(self, kind: Episode, store: Store, random: Random | None) -> None:
+        """Other faults can spoil an episode."""
+        with suppress(Failure, OSError, EOFError):
+            await self._play(kind, store, random)
 
     async def _play(self, kind: Episode, store: Store, random: Random | None) -> None:
         async with self._turns[store], Stage(self.jobs, store, f"episode{next(self._numbers)}", random) as stage:

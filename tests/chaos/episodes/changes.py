@@ -12,9 +12,10 @@ from enum import Enum, auto
 from signal import SIGKILL, SIGTERM
 
 from faults import wait
+from process import Failure
 from records import Error, Handover, Work
 from setting import SETTLE_AFTER, WRITTEN_OFF
-from stores.store import NO_TOKEN, SERVER_PORT, SESSION
+from stores.store import NO_TOKEN, SERVER_PORT, SESSION, TRANSACTION, Refusal
 from tap import Catch, Fate
 from writers import Writer
 
@@ -83,8 +84,7 @@ async def bring_listener_back(stage: Stage) -> None:
 async def merge(stage: Stage) -> None:
     """The new holder comes through the other listener, so only the new name is common to both."""
     config = replace(stage.config(Work.HANDOVER, *stage.store.scopes), second="second")
-    holders = await _begin(stage, config)
-    holders.new.address = stage.gates[-1].second
+    holders = await _begin(stage, config, new_at_second=True)
     catch = await holders.catch_old()
     name = stage.choose("into", "second", "merged")
     for gate in stage.gates:
@@ -104,12 +104,18 @@ async def _change_names(stage: Stage, first: Config, *later: Config) -> None:
         await holders.come_back()
 
 
-async def _begin(stage: Stage, config: Config) -> "_Holders":
-    """The old holder has written, and keeps its session."""
+async def _begin(stage: Stage, config: Config, new_at_second: bool = False) -> "_Holders":
+    """The old holder has written, and keeps its session. In a pool, the new holder's session can be as old."""
     first = await stage.start(config, stage.choose("gates", 1, 1, 1, 2))
     last = stage.gates[-1]
-    holders = _Holders(stage, stage.writer(first, first.first, OLD_TOKEN), stage.writer(last, last.first, NEW_TOKEN))
+    new = stage.writer(last, last.second if new_at_second else last.first, NEW_TOKEN)
+    holders = _Holders(stage, stage.writer(first, first.first, OLD_TOKEN), new)
     await stage.get_through(holders.old)
+    if config.scope == TRANSACTION and stage.choose("open pool", True, False):
+        try:
+            await asyncio.wait_for(holders.new.connect(), WRITTEN_OFF)
+        except Refusal as refusal:
+            raise Failure(str(refusal)) from refusal
     return holders
 
 

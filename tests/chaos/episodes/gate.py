@@ -27,6 +27,7 @@ class Config:
     settle_after: str = "1h"
     response_timeout: str = "1h"
     proof: bool = True
+    has_user: bool = True
     host: str = "127.0.0.1"
 
 
@@ -85,7 +86,7 @@ class Gate(Daemon):
     def _listener(self, name: str, port: int, resource: str | Json) -> Json:
         store, config = self._store, self.config
         upstream = {"url": f"{store.scheme}://{config.host}:{self._store_port}", "settle_after": config.settle_after}
-        upstream |= store.response_timeout(config.response_timeout) | store.gate_user
+        upstream |= store.response_timeout(config.response_timeout) | (store.gate_user if config.has_user else {})
         return {
             "name": name,
             "protocol": store.name,

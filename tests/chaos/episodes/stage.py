@@ -46,7 +46,9 @@ class Stage(AsyncExitStack):
 
     def config(self, work: Work, *scopes: str) -> Config:
         """With one of these scopes, or of all that the store has."""
-        return Config(work, self.choose("scope", *(scopes or reversed(self.store.scopes))), self.choose("version", 1, 2))
+        scope = self.choose("scope", *(scopes or reversed(self.store.scopes)))
+        has_user = bool(self.store.gate_user) and self.choose("own user", True, False)
+        return Config(work, scope, self.choose("version", 1, 2), has_user=has_user)
 
     async def start(self, config: Config, count: int = 1) -> Gate:
         """One gate has its marks in a folder, and several have them in etcd. Returns the first."""
