@@ -11,7 +11,7 @@ from journal import Journal
 from network import Host
 from process import Failure, call
 from records import Reset
-from setting import OWNER_TTL, PATIENCE, WRITTEN_OFF
+from setting import PATIENCE, WRITTEN_OFF
 
 PROGRAMS = ["curl"]
 RELOAD = "api/v1/config/reload"
@@ -32,7 +32,7 @@ async def reset_floor(journal: Journal, gate: Host, family: str, token: int) -> 
 
 
 async def reload(gate: Host) -> None:
-    await _ask(gate, RELOAD, OWNER_TTL, *POST, "{}")
+    await _ask(gate, RELOAD, WRITTEN_OFF, *POST, "{}")
 
 
 async def count_forgotten(journal: Journal, gate: Gate) -> None:

@@ -75,16 +75,14 @@ class Track:
 
 class Schedule:
     def __init__(self, world: World, journal: Journal, seed: int, is_full: bool) -> None:
-        """Unless it is full, it has no slow network, no restart of a store, and no last fault of its own."""
+        """Only a full one has a slow network, restarts of stores, reloads of changed files, and last faults of its own."""
         self.world = world
         self.journal = journal
         # With one active gate, the record of sessions is incomplete, so `settle_after` must cover each statement.
         has_long = world.active == "all" and any(store.slow for store in world.stores)
         long = [_with(Fault.under_long_statements, step=step) for step in _UNDER_LONG_STATEMENTS if has_long]
         restarts = [_with(end, store=store) for store in world.stores for end in (Fault.stop_store, Fault.kill_store)]
-        tracks = [*_TRACKS, (long, 15), *([(_SLOWNESS, 30), (restarts, 30)] if is_full else [])]
-        if not world.options.mistakes:
-            tracks.append(([Fault.change_gate], 15))
+        tracks = [*_TRACKS, (long, 15), *([(_SLOWNESS, 30), (restarts, 30), ([Fault.change_gate], 20)] if is_full else [])]
         randoms = [Random(f"{seed} {number}") for number in range(len(tracks))]
         self._tracks = [Track(shuffled(steps, own), rest, own) for (steps, rest), own in zip(tracks, randoms) if steps]
         self._random = Random(f"{seed} last")

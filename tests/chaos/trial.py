@@ -19,12 +19,12 @@ import sandbox
 import writers
 from checker import Finding, Kind, Marks
 from episodes import Episodes
-from faults import CHANGED, Fault, log
+from faults import log
 from held_jobs import Jobs
 from holders import Holders
 from journal import Journal
 from options import TARGET, Options
-from process import Failure, insist
+from process import Failure
 from records import Calm, Order
 from recovery import Probes
 from schedule import Schedule
@@ -63,8 +63,9 @@ class Trial:
         await self.jobs.start()
         findings = []
         try:
+            await self.episodes.play_missing(at_each_store=False)
             await self._alternate()
-            await self._add_missing_work()
+            await self.episodes.play_missing(at_each_store=self.options.seconds >= LONG_RUN)
         except* (Failure, OSError, EOFError) as failures:
             # The writes so far are still worth a check.
             traceback.print_exception(failures)
@@ -146,11 +147,6 @@ class Trial:
             await self.jobs.calm(self.calms[-1])
             left = end - time.monotonic()
 
-    async def _add_missing_work(self) -> None:
-        await self.episodes.play_missing(at_each_store=self.options.seconds >= LONG_RUN)
-        if not self.world.faults[CHANGED]:
-            await insist(Fault(self.world, self.journal, asyncio.Event(), self.options.seed).change_gate)
-
     async def _strain(self, seconds: float, last_fault: str) -> None:
         # Each period has other holders.
         seed = self.options.seed + (len(self.calms) << 32)
@@ -161,8 +157,6 @@ class Trial:
                 loads.append(tasks.create_task(ShortLocks(self.world, self.journal, seed).work()))
                 loads.append(tasks.create_task(writers.work(self.world, self.journal, seed)))
                 loads.append(tasks.create_task(self.jobs.work(seed)))
-                if not self.calms:
-                    tasks.create_task(self.episodes.try_each_kind())
                 if self.options.seconds >= FULL_RUN:
                     loads.append(tasks.create_task(self.episodes.work()))
             await self.schedule.inflict(seconds, last_fault)

@@ -38,7 +38,7 @@ class Variants:
 
     def _of(self, store: Store) -> list[Json]:
         others = [] if self._options.mistakes else [Work.UNLOCKED, Work.OBSERVED, Work.JOB]
-        return store.listeners(self._gate) + [store.listener_for(work, self._gate) for work in others]
+        return store.listeners_with(others, self._gate)
 
     def _vary(self, store: Store, listener: Json) -> Json:
         upstream, random = listener["upstream"], self._random

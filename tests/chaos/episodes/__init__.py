@@ -1,6 +1,6 @@
 """Episodes aim one fault or one change of the configuration at one write, which chance would seldom hit.
 
-They run beside the faults, at the same stores and the same etcd. Each has gates of its own, always of the present build.
+They use the stores and the etcd of the three gates. Each has gates of its own, always of the present build.
 """
 
 import asyncio
@@ -62,18 +62,18 @@ class Episodes:
             store: shuffled([kind for kind in KINDS if kind.stores_among([store])], random)
             for store, random in self._randoms.items()
         }
-        self._turns = {store: asyncio.Lock() for store in world.stores}
-
-    async def try_each_kind(self) -> None:
-        """Once, in its first form."""
-        async with asyncio.TaskGroup() as tasks:
-            for kind, store in self._missing(at_each_store=False):
-                tasks.create_task(self._try(kind, store, None))
 
     async def play_missing(self, at_each_store: bool) -> None:
-        """After the faults, so that even a busy machine leaves no kind out."""
-        for kind, store in self._missing(at_each_store):
-            await insist(partial(self._play, kind, store, None))
+        """Plays the first form of each kind that has not run to its end. No fault may be under way."""
+        missing = self._missing(at_each_store)
+
+        async def play_at(store: Store) -> None:
+            for kind in (kind for kind, own in missing if own is store):
+                await insist(partial(self._play, kind, store, None))
+
+        async with asyncio.TaskGroup() as tasks:
+            for store in self.world.stores:
+                tasks.create_task(play_at(store))
 
     async def work(self) -> None:
         """Plays all kinds at all stores, in random forms. Runs until it is cancelled."""
@@ -90,16 +90,13 @@ class Episodes:
         random, task = self._randoms[store], asyncio.current_task()
         # In Python 3.11, `wait_for` can swallow a cancellation.
         while task and not task.cancelling():
-            await asyncio.sleep(random.uniform(0, 3))
-            await self._try(next(self._kinds[store]), store, Random(random.random()))
-
-    async def _try(self, kind: Episode, store: Store, random: Random | None) -> None:
-        """Other faults can spoil an episode."""
-        with suppress(Failure, OSError, EOFError):
-            await self._play(kind, store, random)
+            await asyncio.sleep(random.uniform(0, 6))
+            # Other faults can spoil an episode.
+            with suppress(Failure, OSError, EOFError):
+                await self._play(next(self._kinds[store]), store, Random(random.random()))
 
     async def _play(self, kind: Episode, store: Store, random: Random | None) -> None:
-        async with self._turns[store], Stage(self.jobs, store, f"episode{next(self._numbers)}", random) as stage:
+        async with Stage(self.jobs, store, f"episode{next(self._numbers)}", random) as stage:
             stage.note(f"{kind.name} at {store.name}")
             try:
                 await kind.play(stage)

@@ -110,7 +110,9 @@ async def _begin(stage: Stage, config: Config, new_at_second: bool = False) -> "
     last = stage.gates[-1]
     new = stage.writer(last, last.second if new_at_second else last.first, NEW_TOKEN)
     holders = _Holders(stage, stage.writer(first, first.first, OLD_TOKEN), new)
-    await stage.get_through(holders.old)
+    write = await stage.get_through(holders.old)
+    # The new holder's first write takes about as long, also on a busy machine.
+    holders.patience += min(3 * (write.ended - write.sent), WRITTEN_OFF)
     if config.scope == TRANSACTION and stage.choose("open pool", True, False):
         try:
             await asyncio.wait_for(holders.new.connect(), WRITTEN_OFF)
@@ -139,6 +141,8 @@ class _Holders:
         self.stage = stage
         self.old = old
         self.new = new
+        # How long the new holder tries.
+        self.patience = 1.0
         self.record = Handover("", [], [])
         stage.callback(lambda: stage.journal.handovers.append(replace(self.record, story=stage.story)))
 
@@ -153,7 +157,7 @@ class _Holders:
             self.stage.tap.reset_clients()
         if loss is Loss.GATE:
             await (gate.end(SIGKILL) if others else gate.restart(SIGKILL))
-        await self._try_new(WRITTEN_OFF if others and loss is Loss.GATE else SETTLE_AFTER)
+        await self._try_new(self.patience + (WRITTEN_OFF if others and loss is Loss.GATE else 0))
         catch.released.set()
         await wait(catch.answered, SETTLE_AFTER)
 
@@ -161,7 +165,7 @@ class _Holders:
         """The old holder tries its open session, and then a new one."""
         for _ in range(2):
             self.record.old.append(self.old.prepare())
-            await self.old.send(self.record.old[-1], timeout=SETTLE_AFTER)
+            await self.old.send(self.record.old[-1], timeout=self.patience)
             self.old.close()
 
     async def _try_new(self, seconds: float) -> None:

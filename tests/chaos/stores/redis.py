@@ -173,6 +173,16 @@ class Tcp(Redis):
     def client(self, gate: Host, resources: Resources, token: int) -> Client:
         return PrefaceClient(gate.address, self.port + self.claims.index(resources), resources, token)
 
+    def address_for(self, work: Work, gate: Host) -> Address:
+        return gate.address, self.port + len(self.claims) + list(Work).index(work)
+
+    def listeners_with(self, works: list[Work], gate: Host) -> list[Json]:
+        return self.listeners(gate) + [
+            self.listener(gate, [self.rule_for(work, SESSION)])
+            | {"name": self.data[work], "bind": "{}:{}".format(*self.address_for(work, gate))}
+            for work in works
+        ]
+
     def response_timeout(self, span: str) -> Json:
         return {}
 

@@ -155,16 +155,17 @@ class Store(ABC):
         }
 
     def address_for(self, work: Work, gate: Host) -> Address:
-        return gate.address, self.port + 10 + list(Work).index(work)
+        return gate.address, self.port
 
     def scope_for(self, work: Work) -> str:
         """Work without a lock is that of a pool."""
         return self.scopes[-1] if work is Work.UNLOCKED else SESSION
 
-    def listener_for(self, work: Work, gate: Host) -> Json:
-        rule = self.rule_for(work, self.scope_for(work))
-        listener = self.listener(gate, [rule], **self.response_timeout("5s"))
-        return listener | {"name": self.data[work], "bind": "{}:{}".format(*self.address_for(work, gate))}
+    def listeners_with(self, works: list[Work], gate: Host) -> list[Json]:
+        """These kinds of work share the first listener with the holders."""
+        listeners = self.listeners(gate)
+        listeners[0]["rules"] += self.listener(gate, [self.rule_for(work, self.scope_for(work)) for work in works])["rules"]
+        return listeners
 
     def rule_for(self, work: Work, scope: str) -> Json:
         data = self.data[work]
