@@ -70,6 +70,11 @@ class Tap:
         for link, _ in self._links:
             reset(link.to_client)
 
+    def reset_caught_client(self) -> None:
+        for link, _ in self._links:
+            if link.catch:
+                reset(link.to_client)
+
     def close_clients(self) -> None:
         for link, _ in self._links:
             link.to_client.close()
@@ -86,11 +91,11 @@ class _Link:
         self.to_client = to_client
         self._tap = tap
         self._from_client = from_client
-        self._catch: Catch | None = None
+        self.catch: Catch | None = None
 
     @property
     def _is_silent(self) -> bool:
-        return self.to_client.is_closing() or (self._catch is not None and self._catch.fate is not Fate.DELAYED)
+        return self.to_client.is_closing() or (self.catch is not None and self.catch.fate is not Fate.DELAYED)
 
     async def run(self) -> None:
         try:
@@ -130,7 +135,7 @@ class _Link:
         _, write, rest = sent.partition(b"#%d#" % catch.write)
         if not write or (catch.has_commit and not COMMIT.search(rest)):
             return None
-        self._catch = catch
+        self.catch = catch
         catch.caught.set()
         return catch
 
@@ -147,5 +152,5 @@ class _Link:
             end(self.to_client)
 
     def _note_answer(self) -> None:
-        if self._catch:
-            self._catch.answered.set()
+        if self.catch:
+            self.catch.answered.set()

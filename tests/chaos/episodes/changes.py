@@ -154,7 +154,7 @@ class _Holders:
     async def take_over(self, catch: Catch, loss: Loss) -> None:
         gate, *others = self.stage.gates
         if loss is Loss.CONNECTION:
-            self.stage.tap.reset_clients()
+            self.stage.tap.reset_caught_client()
         if loss is Loss.GATE:
             await (gate.end(SIGKILL) if others else gate.restart(SIGKILL))
         await self._try_new(self.patience + (WRITTEN_OFF if others and loss is Loss.GATE else 0))
