@@ -32,6 +32,7 @@ class Options:
     # What comes before each calm period. With None, the seed decides.
     last_fault: str | None
     mistakes: list[str]
+    only_episodes: bool
     keep: bool
 
 
@@ -51,6 +52,7 @@ def parse(last_faults: list[str]) -> Options:
     which = parser.add_mutually_exclusive_group().add_argument
     which("--mistake", choices=MISTAKES, metavar="NAME", help=f"find this deliberate mistake: {', '.join(MISTAKES)}")
     which("--mistakes", action="store_true", help="find each of them")
+    which("--episodes", action="store_true", help="only episodes, and many more of them: no faults, and no other load")
     given = parser.parse_args()
     mistakes = MISTAKES if given.mistakes else [given.mistake] if given.mistake else []
     if given.seconds is not None and given.seconds < 1:
@@ -60,7 +62,7 @@ def parse(last_faults: list[str]) -> Options:
     seconds = given.seconds or (600 if mistakes else 1800)
     return Options(
         program=os.environ.get("FENCEGATE", ""),
-        old=None if given.no_old or mistakes else os.environ.get("FENCEGATE_OLD", ""),
+        old=None if given.no_old or given.episodes or mistakes else os.environ.get("FENCEGATE_OLD", ""),
         seconds=seconds,
         seed=given.seed,
         active=given.active,
@@ -68,5 +70,6 @@ def parse(last_faults: list[str]) -> Options:
         stores=list(dict.fromkeys(given.stores)),
         last_fault=given.last_fault,
         mistakes=mistakes,
+        only_episodes=given.episodes,
         keep=given.keep,
     )

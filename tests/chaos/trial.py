@@ -64,7 +64,7 @@ class Trial:
         findings = []
         try:
             await self.episodes.play_missing(at_each_store=False)
-            await self._alternate()
+            await (self._play_episodes() if self.options.only_episodes else self._alternate())
             await self.episodes.play_missing(at_each_store=self.options.seconds >= LONG_RUN)
         except* (Failure, OSError, EOFError) as failures:
             # The writes so far are still worth a check.
@@ -82,7 +82,7 @@ class Trial:
         findings += self.world.findings + self._check(orders)
         counts_of_answers = report.answers_tested(self.world, self.journal, self.calms)
         findings += answers.untested(counts_of_answers, at_each_store=self.options.seconds >= LONG_RUN)
-        if self.options.seconds >= LONG_RUN:
+        if self.options.seconds >= LONG_RUN and not self.options.only_episodes:
             counts = report.coverage(self.world, self.journal)
             findings += [Finding(Kind.UNTESTED, what) for what, count, is_needed in counts if is_needed and not count]
         print(report.summary(self.world, self.journal, self.calms, findings))
@@ -143,9 +143,19 @@ class Trial:
             last_fault = self.options.last_fault or next(self.schedule.last_faults)
             await self._strain(min(left, FAULTY_PERIOD), last_fault)
             await self._mend()
-            self.calms.append(await self.probes.calm(last_fault))
-            await self.jobs.calm(self.calms[-1])
+            await self._calm(last_fault)
             left = end - time.monotonic()
+
+    async def _play_episodes(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            playing = tasks.create_task(self.episodes.work())
+            await asyncio.sleep(self.options.seconds)
+            playing.cancel()
+        await self._calm("episodes")
+
+    async def _calm(self, last_fault: str) -> None:
+        self.calms.append(await self.probes.calm(last_fault))
+        await self.jobs.calm(self.calms[-1])
 
     async def _strain(self, seconds: float, last_fault: str) -> None:
         # Each period has other holders.

@@ -90,7 +90,7 @@ class Episodes:
         random, task = self._randoms[store], asyncio.current_task()
         # In Python 3.11, `wait_for` can swallow a cancellation.
         while task and not task.cancelling():
-            await asyncio.sleep(random.uniform(0, 6))
+            await asyncio.sleep(0 if self.world.options.only_episodes else random.uniform(0, 4))
             # Other faults can spoil an episode.
             with suppress(Failure, OSError, EOFError):
                 await self._play(next(self._kinds[store]), store, Random(random.random()))
