@@ -65,11 +65,20 @@ const OF_REQUESTS: &[&str] = &[
     "upstream.proof_covers",
 ];
 
+/// JSON pointers to the keys that count also for a request that is under way. The safest value since the request's start decides.
+const OF_SETTLING: [&str; 4] = [
+    "/upstream/settle_after",
+    "/upstream/after_close",
+    "/upstream/proof",
+    "/upgrades",
+];
+
 /// The values of one listener, each with its key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SessionKeys {
     pub(crate) of_connection: BTreeSet<String>,
     pub(crate) of_requests: BTreeSet<String>,
+    pub(crate) of_settling: [Option<Value>; OF_SETTLING.len()],
     /// The other keys of each rule, such as the token's place and format.
     pub(crate) of_rules: BTreeSet<BTreeSet<String>>,
 }
@@ -77,7 +86,10 @@ pub(crate) struct SessionKeys {
 impl SessionKeys {
     /// `listener` is its part of the configuration as JSON.
     pub(crate) fn of(listener: &Value) -> SessionKeys {
-        let mut keys = SessionKeys::default();
+        let mut keys = SessionKeys {
+            of_settling: OF_SETTLING.map(|key| listener.pointer(key).cloned()),
+            ..SessionKeys::default()
+        };
         let members = listener.as_object().into_iter().flatten();
         for (name, value) in members.filter(|(name, _)| *name != "rules") {
             for (key, value) in leaves(name, value) {

@@ -13,7 +13,6 @@ use tokio::net::TcpStream;
 
 use super::recheck::Recheck;
 use super::sessions::Change;
-use super::successors::Successor;
 use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, PROOF_MAX, Protocol, Siblings, entry};
 use crate::base::Idle;
 use crate::config::{self, Listener};
@@ -390,14 +389,10 @@ impl<P: Protocol> AnyGate for Gate<P> {
             .and_then(typed)
             .is_some_and(|latest| P::follows(self, latest));
         let mut changes = Vec::new();
-        let mut successors = Vec::new();
         for other in others {
             if let Some(other) = typed::<P>(*other) {
                 changes.extend(other.changes_from(self, follows));
-                successors.push(Successor {
-                    listener: Arc::clone(&other.listener),
-                    settings: Arc::clone(&other.settings),
-                });
+                self.add_successor(other);
             } else {
                 let mut rules = other.rule_counters().into_iter().filter_map(|(rule, _)| rule);
                 changes.extend(
@@ -406,9 +401,6 @@ impl<P: Protocol> AnyGate for Gate<P> {
                         .then_some(Change::Other),
                 );
             }
-        }
-        if !successors.is_empty() {
-            self.successors.store(Arc::new(successors));
         }
         self.sessions.end_outdated(changes, follows)
     }

@@ -235,7 +235,7 @@ pub struct Gate<P: Protocol> {
     /// The sessions that are open under this gate.
     pub(crate) sessions: Arc<OpenSessions<P::Settings>>,
     /// Empty until a reload has replaced or removed this gate.
-    successors: ArcSwap<Vec<Successor<P::Settings>>>,
+    successors: ArcSwap<Vec<Arc<Successor<P::Settings>>>>,
     /// See [`AnyGate::join`].
     siblings: OnceLock<Arc<Siblings>>,
     /// How many connections to the backend there may be.

@@ -10,11 +10,11 @@ use super::{Gate, Protocol};
 use crate::config::{Listener, SessionKeys};
 use crate::decide::rules::Rules;
 
-/// A present listener that may guard the data of an earlier one.
+/// A later listener that may guard, or has guarded, the data of an earlier one.
 #[derive(Debug)]
 pub(super) struct Successor<S> {
-    pub(super) listener: Arc<Listener>,
-    pub(super) settings: Arc<S>,
+    listener: Arc<Listener>,
+    settings: Arc<S>,
 }
 
 impl<P: Protocol> Gate<P> {
@@ -71,6 +71,19 @@ impl<P: Protocol> Gate<P> {
         self.listener.session_keys.get_or_init(SessionKeys::default)
     }
 
+    /// A write may have begun under any of the successors, so each stays, unless an earlier one settles in the same way.
+    pub(super) fn add_successor(&self, later: &Gate<P>) {
+        let known = self.successors.load();
+        let mut keys = known.iter().filter_map(|known| known.listener.session_keys.get());
+        if keys.all(|keys| keys.of_settling != later.keys().of_settling) {
+            let new = Arc::new(Successor {
+                listener: Arc::clone(&later.listener),
+                settings: Arc::clone(&later.settings),
+            });
+            self.successors.store(Arc::new([&known[..], &[new]].concat()));
+        }
+    }
+
     /// How long a write is in doubt if its answer is lost now. A reload since its admission can make that longer.
     pub(crate) fn settle_after(&self) -> Duration {
         let successors = self.successors.load();
@@ -78,7 +91,8 @@ impl<P: Protocol> Gate<P> {
         later.fold(self.listener.upstream.settle_after, Duration::max)
     }
 
-    /// Whether this is true of the gate's own settings, and of those that a reload has brought since.
+    /// Whether this is true of the gate's own settings, and of those that a reload has brought since. It may read
+    /// only [`SessionKeys::of_settling`].
     pub(crate) fn is_still(&self, is: impl Fn(&P::Settings) -> bool) -> bool {
         is(&self.settings) && self.successors.load().iter().all(|next| is(&next.settings))
     }

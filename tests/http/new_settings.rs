@@ -24,6 +24,9 @@ fn a_tcp_session_follows_settle_after_and_after_close() {
         gate.reload();
         old.write_all(b"b").unwrap();
         backend.wait_for(0, b"ab");
+        // That write keeps the safer settings.
+        gate.setup = tcp();
+        gate.reload();
         drop(old);
         backend.wait_for_end(0, End::Eof);
         raise_waits(&gate, "db", 34);
