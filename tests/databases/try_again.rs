@@ -87,6 +87,7 @@ fn reset_invites_a_retry_only_if_the_transaction_is_surely_aborted(db: &Database
     for (before, reason) in [
         ("", db.pick("draining", "upstream-failed")),
         ("COMMIT;", "upstream-failed"),
+        ("COMMIT; BEGIN;", "upstream-failed"),
     ] {
         let mut client = db.begin(&gate, "a", 33);
         let _latch = db.lock_latch();
@@ -96,7 +97,7 @@ fn reset_invites_a_retry_only_if_the_transaction_is_surely_aborted(db: &Database
         admin(&gate, "POST", "fences/reset", order).is_ok();
         db.refuses(client.answer(), reason);
     }
-    assert_eq!(db.writes(), [33]);
+    assert_eq!(db.writes(), [33, 33]);
 }
 
 #[test]

@@ -34,6 +34,8 @@ pub struct PostgresConversation {
     has_answered: bool,
     /// An error was among these answers.
     has_failed: bool,
+    /// The last batch with an answer has committed or prepared a transaction. It may have begun another one since.
+    has_committed: bool,
     is_interrupted: bool,
     copy: CopyIn,
     /// The status in the last ReadyForQuery, if a transaction is open.
@@ -172,6 +174,7 @@ impl PostgresConversation {
 
     /// A message of the server begins. `body` is empty unless the message is one that has to be read.
     fn begin_answer(&mut self, kind: u8, body: &[u8]) -> Result<(), Malformed> {
+        self.has_committed &= self.has_answered || matches!(kind, b'S' | b'N' | b'A' | b'Z');
         match (kind, body) {
             (b'Z', &[status]) => {
                 self.transaction = (status != b'I').then_some(status);
@@ -198,6 +201,9 @@ impl PostgresConversation {
                     .split(|byte| *byte == 0)
                     .find_map(|field| field.strip_prefix(b"C"));
                 self.is_interrupted |= sqlstate.is_none_or(interrupts);
+            }
+            (b'C', b"COMMIT\0" | b"PREPARE TRANSACTION\0") => {
+                (self.has_committed, self.has_answered) = (true, true)
             }
             (b'1', _) => (self.parsed, self.has_answered) = (self.parsed + 1, true),
             _ => self.has_answered = true,
@@ -252,7 +258,7 @@ impl Conversation for PostgresConversation {
             let Some((kind, len)) = header(bytes)? else {
                 return Ok(0);
             };
-            let is_read = matches!(kind, b'Z' | b'S' | b'E') && len <= SHORT_MAX;
+            let is_read = matches!(kind, b'Z' | b'S' | b'E' | b'C') && len <= SHORT_MAX;
             let Some(body) = bytes.get(HEADER..if is_read { len } else { HEADER }) else {
                 return Ok(0);
             };
@@ -294,6 +300,7 @@ impl Conversation for PostgresConversation {
     fn is_aborted(&self) -> bool {
         // A procedure can't commit inside a transaction block, and can't read a COPY from the client.
         match self.activity() {
+            _ if self.has_committed => false,
             Activity::Idle => self.status() == b'E',
             Activity::Unfinished => self.copy == CopyIn::Data && !self.may_owe_less,
             Activity::Working | Activity::Closing => false,
