@@ -24,6 +24,8 @@ pub(super) struct OneWay {
     outlives_receiver: bool,
     /// It is settled for all bytes that come.
     term: Option<Arc<Term>>,
+    /// How many bytes have come since other tasks last got their turn.
+    since_yield: usize,
 }
 
 /// What both directions know of one side. The kernel reports an error only once, to a read or to a write.
@@ -59,6 +61,7 @@ impl OneWay {
             receiver: Arc::clone(receiver),
             outlives_receiver,
             term: None,
+            since_yield: 0,
         };
         (
             new(from_client, to_gate, &client, &gate, false),
@@ -85,6 +88,11 @@ impl OneWay {
 
     /// Waits for more bytes. False if the sender has ended its side.
     pub(super) async fn receive(&mut self) -> Result<bool, Broken> {
+        // A sender that is faster than `hold` never lets it wait, and the lock is renewed on this thread.
+        if self.since_yield >= YIELD_AFTER_BYTES {
+            self.since_yield = 0;
+            tokio::task::yield_now().await;
+        }
         self.received.reserve(BUF_BYTES);
         // A read that is given up has taken no byte.
         let len = tokio::select! {
@@ -96,7 +104,9 @@ impl OneWay {
             }
         };
         let len = len.inspect_err(|error| self.sender.note(error));
-        let has_more = len.map_err(|_| Broken::Sender)? > 0;
+        let len = len.map_err(|_| Broken::Sender)?;
+        self.since_yield += len;
+        let has_more = len > 0;
         if let Some(term) = self.term.as_ref().filter(|_| has_more)
             && let Err(silence) = term.settle().await
         {
@@ -229,5 +239,35 @@ impl Health {
 }
 
 pub(super) const BUF_BYTES: usize = 64 * 1024;
+const YIELD_AFTER_BYTES: usize = 4 * BUF_BYTES;
 /// So much of a message shows what it is.
 pub(super) const START_BYTES: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::time::Duration;
+
+    use tokio::net::TcpStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_fast_sender_lets_other_tasks_run() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let link = async || Link::new(Stream::tcp(TcpStream::connect(address).await.unwrap()));
+        let (mut requests, _answers) = OneWay::pair(link().await, link().await);
+        std::thread::spawn(move || listener.accept()?.0.write_all(&vec![0; 8 * YIELD_AFTER_BYTES]));
+        assert!(matches!(requests.receive().await, Ok(true)));
+        let renewal = tokio::spawn(async {});
+        let mut passed = 0;
+        while passed < 2 * YIELD_AFTER_BYTES {
+            passed += requests.received.drain(..).len();
+            // Stands for the work on these bytes.
+            std::thread::sleep(Duration::from_millis(5));
+            assert!(matches!(requests.receive().await, Ok(true)));
+        }
+        assert!(renewal.is_finished());
+    }
+}
