@@ -89,7 +89,7 @@ impl Trials {
     fn log(&self, found: &OwnLogin) {
         let (listener, backend) = (&*self.listener.name, &self.listener.upstream);
         if let Some(problem) = found.trouble() {
-            tracing::warn!(listener, %backend, problem, "the backend can't be used as it is configured");
+            tracing::warn!(listener, %backend, problem, "the gate's own login doesn't work");
         } else {
             tracing::info!(listener, %backend, "the gate's own login works again");
         }
