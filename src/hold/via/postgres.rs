@@ -6,6 +6,7 @@ mod batches;
 use std::io;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -30,9 +31,12 @@ use crate::wire::report::{FENCING_PARAMETER, Fencing, QUESTION_OPTION};
 #[derive(Default)]
 struct Postgres {
     has_token: bool,
+    is_psql: bool,
     database: Option<Target>,
     /// What the last ReadyForQuery has said.
     is_in_transaction: AtomicBool,
+    /// The client has got an error for a request, and waits for a ReadyForQuery or for the end.
+    awaits_ready: AtomicBool,
 }
 
 /// A query of `hold` itself has this, and learns by it whether it has succeeded.
@@ -78,6 +82,17 @@ impl Dialect for Postgres {
     }
 
     async fn answers(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
+        let ended = self.pass_answers(messages, session).await;
+        // If psql sees the end together with an answer, it drops the rest of its script. Its next statement must count.
+        if self.is_psql && session.port.is_strict && !self.awaits_ready.load(Relaxed) {
+            let _is_idle = timeout(NEXT_STATEMENT_MAX, session.client_goes_on()).await;
+        }
+        ended
+    }
+}
+
+impl Postgres {
+    async fn pass_answers(&self, messages: &mut OneWay, session: &Session<'_, Own>) -> Result<(), Broken> {
         let mut has_failed = false;
         let mut is_rollback = false;
         let mut is_logged_in = false;
@@ -94,6 +109,7 @@ impl Dialect for Postgres {
                         session.port.report_fencing("a session", fencing);
                     }
                     self.is_in_transaction.store(*status != b'I', Relaxed);
+                    self.awaits_ready.store(false, Relaxed);
                     let has_failed = std::mem::take(&mut has_failed);
                     let is_undone = std::mem::take(&mut is_rollback) || has_failed;
                     report_ready(*status, is_undone, session);
@@ -102,6 +118,7 @@ impl Dialect for Postgres {
                 [b'T' | b'H', ..] => session.report(Event::AnswerBegan),
                 [b'E', ..] => {
                     has_failed = true;
+                    self.awaits_ready.fetch_or(!session.is_idle(), Relaxed);
                     if let Some(why) = refusal(&start[HEADER..]) {
                         self.report_refusal(why, session);
                     } else if !is_logged_in {
@@ -120,9 +137,7 @@ impl Dialect for Postgres {
         }
         Ok(())
     }
-}
 
-impl Postgres {
     fn report_refusal(&self, refusal: Refusal, session: &Session<'_, Own>) {
         if session.is_idle() {
             let what = match self.is_in_transaction.load(Relaxed) {
@@ -281,12 +296,16 @@ async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<(Link, Po
                 for (name, value) in &changes.added {
                     startup.set(name, value);
                 }
+                let is_psql = startup
+                    .settings()
+                    .contains(&(b"application_name".into(), b"psql".into()));
                 let startup = startup.to_bytes();
                 let attempt = || first_that_serves(others, last, &startup);
                 let mut gate = port.reach(|| client.has_left(), attempt).await?;
                 hide_channel_binding(client, &mut gate).await?;
                 let dialect = Postgres {
                     has_token: presented.is_some(),
+                    is_psql,
                     database: Some(database),
                     ..Postgres::default()
                 };
@@ -363,6 +382,7 @@ async fn hide_channel_binding(client: &mut Link, gate: &mut Link) -> Result<(), 
     Ok(())
 }
 
+const NEXT_STATEMENT_MAX: Duration = Duration::from_secs(2);
 const TOKEN: &str = "fencegate.token";
 /// The start of an Authentication message that lists SASL mechanisms.
 const SASL: &[u8] = &[0, 0, 0, 10];

@@ -1,7 +1,9 @@
 //! What both directions of a connection share: its name at the judge, and a note for each request that waits.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::task::Poll;
 
 use parking_lot::Mutex;
 
@@ -125,6 +127,17 @@ impl<'p, N> Session<'p, N> {
 
     pub(super) fn last_note<T>(&self, read: impl FnOnce(&mut N) -> T) -> Option<T> {
         self.notes.lock().back_mut().map(read)
+    }
+
+    /// Ends when a request is open, or the client has left. The same task reads the requests first, so this needs no waker.
+    pub(super) async fn client_goes_on(&self) {
+        poll_fn(
+            |_| match self.is_idle() && self.judged(Connection::has_client_ended) == Some(false) {
+                true => Poll::Pending,
+                false => Poll::Ready(()),
+            },
+        )
+        .await;
     }
 
     /// The name of the oldest request.

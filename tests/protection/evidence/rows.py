@@ -172,11 +172,13 @@ for protocol, (_, write) in COMMANDS.items():
     impatient = write.replace(*WITH_TIMEOUT[protocol]).replace("=4", "=2")
     COMPARED += [("outage: a client gives up that wait", protocol, 76, f"{READ}; KILL_GATE; {impatient}; START_GATE; {READ}")]
 
-SLOW_WRITE = "INSERT INTO t SELECT 'a/#1' FROM pg_sleep(99)"
+BLOCKED = "INSERT INTO t SELECT 'a/#0' FROM pg_advisory_lock_shared(1)"
+SCRIPT = f"""{PSQL} "{BLOCKED}" -c "INSERT INTO t VALUES ('a/#1')" """
 LOAD = "connect; begin; write a/#1; write a/#2"
 COMPARED += [
     ("exact: a stop rolls a load back", "postgres", ONLY_EXACT, f"{LOAD}; RESTART_GATE; connect; write a/#3"),
-    ("exact: a stop cancels a statement", "postgres", ONLY_EXACT, f"connect; &send {SLOW_WRITE}; JOBS_SLEEP; RESTART_GATE; {SECOND}"),
+    ("exact: a stop cancels a statement", "postgres", ONLY_EXACT, f"connect; BLOCK send {BLOCKED}; RESTART_GATE; UNBLOCK; {SECOND}"),
+    ("exact: a stop ends psql after an answer", "postgres", ONLY_EXACT, f"BLOCK {SCRIPT}; STOP_GATE; UNBLOCK; RESTART_GATE; {SECOND}"),
     ("exact: a part of a transaction is repeated", SQL, ONLY_EXACT, f"{LOAD}; START_GATE; commit; {FIRST}"),
     ("exact: all of it is repeated", TRANSACTIONS, 0, f"{LOAD}; RESTART_GATE; commit; {LOAD}; commit"),
     ("exact: two refusals, and one repetition", KEYED, 0, f"CRASH 50ms; {FIRST}; {FIRST}; START_GATE; {FIRST}"),

@@ -131,9 +131,17 @@ class Scene:
         if self.gate:
             self.gate.kill()
 
+    def stop_gate(self):
+        """Begins a clean stop, in which the gate itself ends the sessions."""
+        def is_closed():
+            return not subprocess.check_output(["ss", "-Hlt", f"sport = {GATE_PORT}"])
+
+        if not is_closed():
+            self.gate.process.terminate()
+        until(is_closed, "the gate's stop")
+
     def restart_gate(self):
-        """A clean stop, in which the gate itself ends the sessions."""
-        self.gate.process.terminate()
+        self.stop_gate()
         self.gate.process.wait(PATIENCE)
         self.start_gate()
 
@@ -183,10 +191,16 @@ class Scene:
     def logs(self, words):
         until(lambda: words in Path("log").read_text(), words)
 
-    def jobs_sleep(self):
-        store = CLIENTS[PROTOCOL](STORE_PORT)
-        question = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
-        until(lambda: store.send(question).fetchone()[0] == len(self.jobs), "the jobs' statements")
+    def block(self, step):
+        """The jobs begin a step that waits for an advisory lock."""
+        self.blocker = CLIENTS[PROTOCOL](STORE_PORT)
+        self.blocker.send("SELECT pg_advisory_lock(1)")
+        self.let_jobs(f"&{step}")
+        question = "SELECT count(*) FROM pg_locks WHERE NOT granted"
+        until(lambda: self.blocker.send(question).fetchone()[0] == len(self.jobs), "the jobs' statements")
+
+    def unblock(self):
+        self.blocker.connection.close()
 
     def stays_silent(self):
         time.sleep(4)
