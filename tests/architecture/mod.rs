@@ -9,6 +9,7 @@ mod paths;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use self::paths::{as_written, children, is_within, mentioned, module_of};
 
@@ -316,6 +317,7 @@ fn quoted_length(rest: &str, quote: char) -> Option<usize> {
     None
 }
 
+#[derive(Clone)]
 struct Source {
     /// Relative to `src/`.
     path: String,
@@ -324,6 +326,11 @@ struct Source {
 }
 
 fn sources() -> Vec<Source> {
+    static SOURCES: LazyLock<Vec<Source>> = LazyLock::new(read_sources);
+    SOURCES.clone()
+}
+
+fn read_sources() -> Vec<Source> {
     let root = src();
     let sources: Vec<Source> = rust_files(&root)
         .into_iter()
