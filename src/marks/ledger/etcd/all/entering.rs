@@ -93,7 +93,7 @@ pub(super) async fn compare_rules(
         // A gate that has died is retired by a running one. Without any, nobody would ever do that.
         let may_write =
             gate.value.state == State::Active && (roster.alive.contains(id) || !roster.running().is_empty());
-        if may_write && let Some(why) = (own.objection)(&values::read::<AboutValue>(&kv)?.rules) {
+        if may_write && let Some(why) = own.objection_to(values::read::<AboutValue>(&kv)?.rules).await {
             return Err(EnterError::Barred(format!(
                 "gate {id} ({}) has other rules: {why}",
                 gate.value.who

@@ -62,6 +62,15 @@ pub(super) struct Declared {
     pub objection: Objection,
 }
 
+impl Declared {
+    /// Compares on another thread. Many rules take long, and this thread renews the lease.
+    pub(super) async fn objection_to(&self, rules: String) -> Option<String> {
+        let objection = Arc::clone(&self.objection);
+        let compared = tokio::task::spawn_blocking(move || objection(&rules)).await;
+        compared.unwrap_or_else(|error| Some(format!("they can't be compared: {error}")))
+    }
+}
+
 /// What outlasts the memberships.
 #[derive(Default)]
 pub(in crate::marks::ledger::etcd) struct CrewState {
@@ -260,5 +269,22 @@ impl Sessions for Link {
 
     fn erase(&self, number: u64) {
         self.send(Order::Erase(number));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_lease_can_be_renewed_while_rules_are_compared() {
+        let (renew, renewed) = sync_channel(1);
+        let renewed = Mutex::new(renewed);
+        let declared = Declared {
+            rules: String::new(),
+            objection: Arc::new(move |_| renewed.lock().recv_timeout(Duration::from_secs(20)).ok()),
+        };
+        tokio::spawn(async move { renew.send("renewed".to_owned()) });
+        assert_eq!(declared.objection_to(String::new()).await.unwrap(), "renewed");
     }
 }
