@@ -487,11 +487,12 @@ fn an_upload_that_its_client_resets_never_takes_effect() {
         upload.data(vec![b'x'; 999]);
         stub.wait_for_head(token);
         upload.reset();
+        // If the reset overtakes the data, a body without a length may be empty. The gate then only ends its side.
         stub.wait(|state| {
             state
                 .incomplete
                 .iter()
-                .any(|(request, reset)| *reset && request.token == Some(token))
+                .any(|(request, reset)| (*reset || chunked.is_some()) && request.token == Some(token))
         });
     }
     // The same holds if the whole connection breaks.
