@@ -113,6 +113,9 @@ pub struct Case {
     upstreams: Arc<Mutex<Upstreams>>,
 }
 
+// It was released with this trait. The upstreams are only ever replaced as a whole.
+impl std::panic::UnwindSafe for Case {}
+
 #[derive(Debug)]
 struct State {
     finding: Option<Finding>,
