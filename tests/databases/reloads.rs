@@ -8,6 +8,7 @@ for_both!(
     lost_answer_settles_by_the_new_settings,
     session_ends_if_its_login_would_be_another_one,
     running_statement_counts_under_the_merged_name,
+    holder_of_the_merged_name_stops_a_running_statement,
     open_transaction_goes_on_under_the_merged_name,
 );
 
@@ -86,6 +87,17 @@ fn running_statement_counts_under_the_merged_name(db: &Database) {
             db.refuses(old.answer(), "stale-token");
         }
     }
+}
+
+fn holder_of_the_merged_name_stops_a_running_statement(db: &Database) {
+    let mut gate = db.gate();
+    gate.raise("all", 34);
+    let mut old = db.holder(&gate, 33);
+    let lock = db.block(&mut old);
+    merge(&mut gate);
+    db.holder(&gate, 34).run(&insert(34));
+    drop(lock);
+    db.refuses(old.answer(), "stale-token");
 }
 
 fn open_transaction_goes_on_under_the_merged_name(db: &Database) {

@@ -1,8 +1,10 @@
 //! Two resources become one while the first has unsettled writes. A new holder comes by way of the second.
 
+use std::time::Duration;
+
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::sessions::{self, BY_TLV, Backend, Manners};
-use crate::harness::gate::{Conn, Front, Gate, RULE, Setup, Stub, put, start_with};
+use crate::harness::gate::{Conn, Front, Gate, RULE, Setup, Stub, put, rule_with, start_with};
 use crate::harness::redis::{self, Client, says};
 use crate::http::standby::wait_active;
 
@@ -39,6 +41,23 @@ fn only_a_higher_token_waits_for_a_write_under_the_old_name() {
         old.join().unwrap().unwrap().is_ok();
         gate.send(put("/b/k", 34)).is_ok();
     }
+}
+
+#[test]
+fn a_higher_token_waits_also_if_it_is_the_mark_of_the_new_name_already() {
+    let (stub, mut gate) = start_with(setup());
+    gate.send(put("/b/k", 34)).is_ok();
+    let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(gate.port);
+    stub.wait_for_head(33);
+    gate.setup.rules = rule_with(&RULE.replace("bucket/{bucket}", "bucket/b"), "drain_timeout: 1s");
+    gate.reload();
+    gate.send(put("/b/k", 34)).is(503, "draining");
+    let new = put("/b/k", 34).spawn(gate.port);
+    stub.release("old");
+    for write in [old, new] {
+        write.join().unwrap().unwrap().is_ok();
+    }
+    assert_eq!(stub.tokens(), [34, 33, 34]);
 }
 
 #[test]
@@ -92,8 +111,15 @@ fn a_new_holder_at_another_gate_waits_too() {
     }
     let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(gates[0].port);
     stub.wait_for_head(33);
-    gates.iter_mut().for_each(merge);
-    gates[1].raise("all", 33);
+    let [first, second] = &mut gates;
+    merge(second);
+    std::thread::scope(|scope| {
+        let reload = scope.spawn(|| merge(first));
+        // The first gate has to leave the resource for the next raise, so its reload may not have succeeded before.
+        std::thread::sleep(Duration::from_millis(500));
+        assert!(!reload.is_finished());
+        second.raise("all", 33);
+    });
     raise_waits(&gates[1], "all", 34);
     stub.release("old");
     old.join().unwrap().unwrap().is_ok();

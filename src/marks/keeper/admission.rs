@@ -393,7 +393,15 @@ impl<'k> Admission<'k, '_> {
             locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));
             return Err(early);
         }
-        let arrival = fence::arrive_held(&mut parties, self.permit.is_some(), now, |at| holds[at]);
+        let mut arrival = fence::arrive_held(&mut parties, self.permit.is_some(), now, |at| holds[at]);
+        let renames = &self.keeper.renames;
+        let is_held = |at: usize| renames.holds_request(parties[at].door, &self.asks[indexes[at]]);
+        if arrival == Arrival::Admitted && (0..parties.len()).any(is_held) {
+            arrival = match self.permit {
+                Some(_) => Arrival::Waits { raised: false },
+                None => Arrival::Overloaded,
+            };
+        }
         let is_accepted = matches!(
             arrival,
             Arrival::Admitted | Arrival::Waits { .. } | Arrival::Unstored

@@ -13,19 +13,22 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
+use std::task::Waker;
 use std::thread;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use self::link::{Link, NewName, has_requests};
-use super::Keeper;
+use super::active::WaiterKind;
+use super::ask::Ask;
+use super::{Fence, Keeper};
 use crate::base::Token;
-use crate::decide::fence::Key;
+use crate::decide::fence::{Claim, Door, Key};
 use crate::decide::rules::Rename;
 use crate::marks::ledger::StoreError;
 
-/// The changes of marks that wait for writes under old names.
+/// The requests and the changes of marks that wait for writes under old names.
 #[derive(Default)]
 pub(super) struct RenameHolds {
     is_used: AtomicBool,
@@ -64,6 +67,13 @@ impl RenameHolds {
             }
         }
         waits
+    }
+
+    /// Whether a request has to wait although its token is the mark. The caller holds the lock of the door's fence.
+    pub(super) fn holds_request(&self, door: &Door, ask: &Ask<'_>) -> bool {
+        // Several links can lead to one fence, so none of them knows when the last one has ended.
+        door.set_linked(door.is_linked() && self.holds(ask.name, None));
+        door.is_linked() && matches!(ask.claim, Claim::Token(token) if self.holds(ask.name, Some(token)))
     }
 
     fn change(&self, edit: impl FnOnce(&mut Vec<Arc<Mutex<Holds>>>)) {
@@ -180,6 +190,7 @@ impl Linking {
         drop(holds);
         for fence in held.iter().filter_map(|name| self.keeper.fences.get(name)) {
             self.keeper.advance(&fence);
+            wake_held_requests(&fence);
         }
     }
 }
@@ -190,6 +201,17 @@ impl Drop for Linking {
         renames.change(|all| all.retain(|holds| !Arc::ptr_eq(holds, &self.holds)));
         self.hold(Vec::new());
     }
+}
+
+/// At an open door, no raise is under way whose end would wake them.
+fn wake_held_requests(fence: &Fence<'_>) {
+    let slot = fence.active();
+    let open = slot.iter().filter(|_| !fence.door.is_shut());
+    let wakers: Vec<_> = open
+        .flat_map(|active| active.wakers(WaiterKind::Waiting))
+        .collect();
+    drop(slot);
+    wakers.into_iter().for_each(Waker::wake);
 }
 
 /// A flight tells nobody of its end, unless its own fence is shut. So the links are polled.

@@ -85,6 +85,10 @@ async def merge(stage: Stage) -> None:
     """The new holder comes through the other listener, so only the new name is common to both."""
     config = replace(stage.config(Work.HANDOVER, *stage.store.scopes), second="second")
     holders = await _begin(stage, config, new_at_second=True)
+    # Another gate would not let a token wait that is the mark already.
+    if len(stage.gates) == 1 and stage.choose("higher mark", False, True):
+        await stage.get_through(holders.new)
+        holders.new.close()
     catch = await holders.catch_old()
     name = stage.choose("into", "second", "merged")
     for gate in stage.gates:

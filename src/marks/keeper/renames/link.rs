@@ -62,6 +62,10 @@ impl<'k> Link<'k> {
             NewName::Exactly(name) => Some(keeper.fences.table.get_or_bare(keeper.fences.key(name))),
             NewName::Among(..) => None,
         };
+        if let Some(new) = &new {
+            let _locked = new.active();
+            new.door.set_linked(true);
+        }
         Link {
             keeper,
             old,
@@ -93,19 +97,22 @@ impl<'k> Link<'k> {
         std::mem::replace(&mut self.had_requests, has_requests) || has_requests || has_doubts
     }
 
-    /// The raises that have to wait: those of this name, above this token.
+    /// The requests that have to wait: those of this name, above this token.
     pub(super) fn hold(&self) -> (NewName, Option<Token>) {
         (self.new_name.clone(), self.token)
     }
 
-    /// False if a higher token can pass without a raise that waits here: it is the mark already, or other gates don't
-    /// know yet that this one uses the resource.
+    /// False if a write with a higher token may not wait for the link.
     pub(super) fn is_effective(&self) -> bool {
-        self.new.as_ref().is_none_or(|new| {
-            let _locked = new.active();
-            let is_unknown = self.keeper.fences.is_one_of_several && new.door.is_away();
-            !is_unknown && new.door.mark() <= self.token
-        })
+        let is_alone = !self.keeper.fences.is_one_of_several;
+        let Some(new) = &self.new else { return is_alone };
+        let slot = new.active();
+        if is_alone {
+            return new.door.mark() <= self.token || !has_requests(&new.door, slot.as_deref());
+        }
+        // Other gates wait only for a user of the resource, and only with a raise. A lower mark is not enough: for a
+        // raise to the link's own token, this gate leaves the resource for a moment.
+        !new.door.is_away() && new.door.mark() == self.token
     }
 
     fn join(&self) {
