@@ -310,6 +310,9 @@ impl Running {
         // The last step that can fail, because from now on other gates count with the new rules.
         let agreed = naming.propose(&config, &effective, forget_old_names)?;
         let renames = new_renames(&config.listeners, &self.config.listeners);
+        if !renames.is_empty() && self.current_keeper.get().doubts.has_unsettled_run() {
+            warnings.push(reload::WRITES_OF_A_CRASH.to_owned());
+        }
         let linking = Linking::begin(self.current_keeper.get(), renames);
         let old_names = self.listeners.replace(
             &config.listeners,

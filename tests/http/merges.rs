@@ -6,7 +6,10 @@ use crate::harness::etcd::Etcd;
 use crate::harness::gate::sessions::{self, BY_TLV, Backend, Manners};
 use crate::harness::gate::{Conn, Front, Gate, RULE, Setup, Stub, put, rule_with, start_with};
 use crate::harness::redis::{self, Client, says};
+use crate::http::all_active;
 use crate::http::standby::wait_active;
+
+const WARNING_OF_A_CRASH: &str = "its writes under the old names";
 
 fn setup() -> Setup {
     Setup::default().settle_after("10m").front(Front::Http1)
@@ -46,18 +49,19 @@ fn only_a_higher_token_waits_for_a_write_under_the_old_name() {
 #[test]
 fn a_higher_token_waits_also_if_it_is_the_mark_of_the_new_name_already() {
     let (stub, mut gate) = start_with(setup());
+    let port = gate.port;
     gate.send(put("/b/k", 34)).is_ok();
-    let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(gate.port);
+    let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(port);
     stub.wait_for_head(33);
     gate.setup.rules = rule_with(&RULE.replace("bucket/{bucket}", "bucket/b"), "drain_timeout: 1s");
-    gate.reload();
-    gate.send(put("/b/k", 34)).is(503, "draining");
-    let new = put("/b/k", 34).spawn(gate.port);
+    let reload = std::thread::spawn(move || {
+        gate.reload();
+        gate
+    });
+    redis::until(|| put("/b/k", 34).try_send(port).unwrap().status == 503);
     stub.release("old");
-    for write in [old, new] {
-        write.join().unwrap().unwrap().is_ok();
-    }
-    assert_eq!(stub.tokens(), [34, 33, 34]);
+    old.join().unwrap().unwrap().is_ok();
+    reload.join().unwrap().send(put("/b/k", 34)).is_ok();
 }
 
 #[test]
@@ -124,6 +128,31 @@ fn a_new_holder_at_another_gate_waits_too() {
     stub.release("old");
     old.join().unwrap().unwrap().is_ok();
     gates[1].raise("all", 34);
+}
+
+#[test]
+fn a_new_holder_waits_for_a_gate_that_has_died_with_the_old_names() {
+    let (etcd, stub) = (Etcd::one(), Stub::start());
+    let [mut dying, mut gate] = [5, all_active::CALM].map(|owner_ttl| {
+        let setup = all_active::setup(&etcd.endpoints(), "all", owner_ttl);
+        all_active::start(setup.settle_after("10m"), &stub)
+    });
+    dying.raise("bucket/a", 33);
+    dying.kill();
+    gate.wait_for_log("another gate has not stopped cleanly");
+    merge(&mut gate);
+    gate.wait_for_log(WARNING_OF_A_CRASH);
+    raise_waits(&gate, "all", 34);
+    gate.raise("not-renamed", 34);
+}
+
+#[test]
+fn a_merge_after_a_crash_warns_of_its_writes() {
+    let (_stub, mut gate) = start_with(setup());
+    gate.send(put("/a/k", 33)).is_ok();
+    gate.start();
+    merge(&mut gate);
+    gate.wait_for_log(WARNING_OF_A_CRASH);
 }
 
 #[test]

@@ -135,9 +135,9 @@ impl Doubts {
         for_sessions.fold(for_run, Wait::max)
     }
 
-    /// Replaces the new names. The earlier ones stay while the run before counts.
+    /// Replaces the new names. The earlier ones stay while a run that has ended counts.
     pub(crate) fn set_new_names(&self, mut names: Vec<NamePattern>) {
-        if self.unclean_run.load().is_some() {
+        if self.unclean_run.load().is_some() || self.has_unsettled_run() {
             names.extend(self.new_names.load().iter().cloned());
         }
         names.sort_by(|one, other| one.as_str().cmp(other.as_str()));
@@ -146,7 +146,7 @@ impl Doubts {
     }
 
     /// The resource's name in the run before, if that is known.
-    fn name_before<'r>(&self, resource: &'r str) -> Option<&'r str> {
+    pub(super) fn name_before<'r>(&self, resource: &'r str) -> Option<&'r str> {
         let is_new = self.new_names.load().iter().any(|names| names.fits(resource));
         (!is_new).then_some(resource)
     }
@@ -306,6 +306,12 @@ impl Doubts {
                 .saturating_duration_since(now)
                 .max(Duration::from_secs(1)),
         }
+    }
+
+    /// Whether writes of a run that has ended may still take effect: of the one before, or of another gate.
+    pub(crate) fn has_unsettled_run(&self) -> bool {
+        !self.hold_left().is_zero()
+            || matches!(self.ledger.footprint().presence, Presence::Shared(crew) if crew.has_unsettled_gate())
     }
 
     /// How long it takes until all doubts and the wait after a crash are over, if no proof comes.

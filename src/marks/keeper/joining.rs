@@ -412,6 +412,10 @@ impl KeeperHandle for Keeper {
         })
     }
 
+    fn is_new_name(&self, name: &str) -> bool {
+        self.doubts.name_before(name).is_none()
+    }
+
     fn set_floors(&self, floors: Floors) {
         self.fences.floors.store(Arc::new(floors));
     }

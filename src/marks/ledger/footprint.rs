@@ -130,6 +130,9 @@ pub(crate) trait Crew: Send + Sync {
     /// [`crate::base::clock::boot_now`].
     fn connections_end(&self) -> Moment;
 
+    /// Whether another gate has ended or is silent, and its writes may still take effect.
+    fn has_unsettled_gate(&self) -> bool;
+
     /// Which other gates a change of this resource waits for, in words for people.
     fn waits_for(&self, name: &str) -> Option<String>;
 }
@@ -144,6 +147,9 @@ pub(crate) trait KeeperHandle: Send + Sync {
 
     /// Whether a request waits for this resource.
     fn has_waiters(&self, name: &str) -> bool;
+
+    /// Whether an unfinished rename may have given a resource this name.
+    fn is_new_name(&self, name: &str) -> bool;
 
     /// The store has these floors. This comes before each answer that depends on them.
     fn set_floors(&self, floors: Floors);

@@ -106,9 +106,10 @@ impl<'k> Link<'k> {
     pub(super) fn is_effective(&self) -> bool {
         let is_alone = !self.keeper.fences.is_one_of_several;
         let Some(new) = &self.new else { return is_alone };
-        let slot = new.active();
+        let _locked = new.active();
         if is_alone {
-            return new.door.mark() <= self.token || !has_requests(&new.door, slot.as_deref());
+            // The holder of a higher mark may have open flights, and would not wait after a crash.
+            return new.door.mark() <= self.token;
         }
         // Other gates wait only for a user of the resource, and only with a raise. A lower mark is not enough: for a
         // raise to the link's own token, this gate leaves the resource for a moment.

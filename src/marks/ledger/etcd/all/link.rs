@@ -81,6 +81,8 @@ pub(in crate::marks::ledger::etcd) struct CrewState {
     pub(super) keeps_sessions: AtomicBool,
     /// The process was told to stop.
     pub(super) is_stopping: AtomicBool,
+    /// See [`Crew::has_unsettled_gate`].
+    pub(super) has_unsettled_gate: AtomicBool,
     /// For each resource whose change waits, what it waits for.
     pub(super) waits: Mutex<HashMap<Arc<str>, String>>,
 }
@@ -236,6 +238,10 @@ impl Crew for Link {
 
     fn connections_end(&self) -> Moment {
         self.tenure.connections_end()
+    }
+
+    fn has_unsettled_gate(&self) -> bool {
+        self.crew_state.has_unsettled_gate.load(Ordering::Relaxed)
     }
 
     fn waits_for(&self, name: &str) -> Option<String> {

@@ -109,12 +109,44 @@ impl Membership {
         }
     }
 
-    /// Whether an owner that was active alone, and so has no recorded uses, may still write this resource.
-    /// A wait up to `bearable` counts as over.
+    /// Whether a gate may still write this resource without a recorded use. A wait up to `bearable` counts as over.
     pub(super) fn is_held(&self, name: Option<&str>, bearable: Wait) -> bool {
         let roster = self.roster.borrow();
-        let mut owners = roster.gates.values().filter(|gate| gate.value.uses_all);
-        roster.listed_at == 0
-            || owners.any(|gate| self.wait_for(gate, name).is_none_or(|wait| wait > bearable))
+        roster.listed_at == 0 || self.unrecorded_users(&roster, name, bearable).next().is_some()
+    }
+
+    /// The gates of [`Membership::is_held`]. An owner that was active alone has recorded no uses. And a gate that doesn't
+    /// run can't tell under which name it has used a resource before a rename.
+    pub(super) fn unrecorded_users(
+        &self,
+        roster: &Roster,
+        name: Option<&str>,
+        bearable: Wait,
+    ) -> impl Iterator<Item = GateId> {
+        let is_renamed = move || {
+            name.zip(self.keeper())
+                .is_some_and(|(name, keeper)| keeper.is_new_name(name))
+        };
+        let users = roster.gates.iter().filter(move |(id, gate)| {
+            match **id != self.id && !roster.runs(**id) && is_renamed() {
+                true => self.may_write(gate, None, bearable),
+                false => gate.value.uses_all && self.may_write(gate, name, bearable),
+            }
+        });
+        users.map(|(id, _)| *id)
+    }
+
+    /// See [`crate::marks::ledger::Crew::has_unsettled_gate`].
+    pub(super) fn has_unsettled_gate(&self) -> bool {
+        let roster = self.roster.borrow();
+        let mut gone = roster
+            .gates
+            .iter()
+            .filter(|(id, _)| **id != self.id && !roster.runs(**id));
+        gone.any(|(_, gate)| self.may_write(gate, None, Wait::Unchecked))
+    }
+
+    fn may_write(&self, gate: &Gate, name: Option<&str>, bearable: Wait) -> bool {
+        self.wait_for(gate, name).is_none_or(|wait| wait > bearable)
     }
 }

@@ -6,6 +6,7 @@
 //! so [`super::contact`] says how long it may be silent.
 
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use etcd_client::{KeyValue, Txn, TxnOp};
@@ -281,6 +282,10 @@ fn show(member: &Membership, waits: &mut Vec<(GateId, Option<bool>)>) {
         }
     };
     *member.crew_state.members.lock() = roster.gates.iter().map(shown).collect();
+    member
+        .crew_state
+        .has_unsettled_gate
+        .store(member.has_unsettled_gate(), Ordering::Relaxed);
 }
 
 const TICK: Duration = Duration::from_millis(100);

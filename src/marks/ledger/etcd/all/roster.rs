@@ -143,11 +143,14 @@ impl Roster {
             .is_some_and(|gate| gate.value.state != State::Active)
     }
 
+    /// Whether one of `gates` seems to serve.
+    pub(super) fn runs(&self, id: GateId) -> bool {
+        self.alive.contains(&id) && !self.has_ended(id)
+    }
+
     /// The gates that seem to serve, the oldest first.
     pub(super) fn running(&self) -> Vec<GateId> {
-        let runs =
-            |(id, gate): &(&GateId, &Gate)| gate.value.state == State::Active && self.alive.contains(id);
-        let mut running: Vec<_> = self.gates.iter().filter(runs).collect();
+        let mut running: Vec<_> = self.gates.iter().filter(|(id, _)| self.runs(**id)).collect();
         running.sort_by_key(|(_, gate)| gate.value.since_ms);
         running.into_iter().map(|(id, _)| *id).collect()
     }

@@ -410,11 +410,7 @@ impl Seats {
 pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> String {
     const SHOWN_MAX: usize = 3;
     let roster = member.roster.borrow();
-    let owners = roster
-        .gates
-        .iter()
-        .filter(|(_, gate)| gate.value.uses_all)
-        .map(|(id, _)| *id);
+    let unrecorded = member.unrecorded_users(&roster, Some(name), Wait::Over);
     let resetter = view.want.and_then(|(want, _)| match want {
         Want::Reset(_, by) if by != member.id && view.others.is_empty() => Some(by),
         Want::Reset(..) | Want::Raise(_) => None,
@@ -423,7 +419,7 @@ pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> Strin
         .others
         .iter()
         .copied()
-        .chain(owners)
+        .chain(unrecorded.filter(|id| !view.others.contains(id)))
         .chain(resetter)
         .collect();
     let describe = |id: &GateId| {
