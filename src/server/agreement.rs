@@ -98,8 +98,22 @@ impl Proposal {
                     "listener {}: another active gate differs in {}, so {effect}; give all gates the same values",
                 mine.name, keys.join(", ")))
         };
-        own.iter().filter_map(warning).collect()
+        let renames = own
+            .iter()
+            .filter_map(|mine| rename_warning(mine, counterpart(mine, own, theirs)?));
+        own.iter().filter_map(warning).chain(renames).collect()
     }
+}
+
+/// The other gate may also be paused or dead, with writes under way.
+fn rename_warning(mine: &Declared, its: &Declared) -> Option<String> {
+    (mine.rules != its.rules && mine.earlier.contains(&its.rules)).then(|| {
+        format!(
+            "listener {}: another gate has the earlier names, so merged resources don't wait for its writes yet; reload it \
+             too. If it has crashed, let their holders wait for its lease and settle_after",
+            mine.name
+        )
+    })
 }
 
 /// The digest of a list of rules, and the `s3.domains` of its listener.

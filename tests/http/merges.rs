@@ -9,6 +9,7 @@ use crate::harness::redis::{self, Client, says};
 use crate::http::all_active;
 use crate::http::standby::wait_active;
 
+const WARNING_OF_ANOTHER_GATE: &str = "another gate has the earlier names";
 const WARNING_OF_A_CRASH: &str = "its writes under the old names";
 
 fn setup() -> Setup {
@@ -117,6 +118,7 @@ fn a_new_holder_at_another_gate_waits_too() {
     stub.wait_for_head(33);
     let [first, second] = &mut gates;
     merge(second);
+    second.wait_for_log(WARNING_OF_ANOTHER_GATE);
     std::thread::scope(|scope| {
         let reload = scope.spawn(|| merge(first));
         // The first gate has to leave the resource for the next raise, so its reload may not have succeeded before.
@@ -128,6 +130,7 @@ fn a_new_holder_at_another_gate_waits_too() {
     stub.release("old");
     old.join().unwrap().unwrap().is_ok();
     gates[1].raise("all", 34);
+    assert!(!gates[0].log().contains(WARNING_OF_ANOTHER_GATE));
 }
 
 #[test]
