@@ -85,4 +85,5 @@ pub(crate) const NOT_FOUND: i32 = 5;
 pub(crate) const PERMISSION_DENIED: i32 = 7;
 pub(crate) const RESOURCE_EXHAUSTED: i32 = 8;
 pub(crate) const OUT_OF_RANGE: i32 = 11;
+pub(crate) const UNAVAILABLE: i32 = 14;
 const UNAUTHENTICATED: i32 = 16;

@@ -25,8 +25,12 @@ fn both_modes(stub: &Stub, endpoint: &str, keys: &str) -> [Gate; 2] {
 }
 
 fn start(stub: &Stub, endpoint: &str, active: &str, keys: &str) -> Gate {
+    start_at(stub, &[endpoint], active, keys)
+}
+
+fn start_at(stub: &Stub, endpoints: &[&str], active: &str, keys: &str) -> Gate {
     let store = format!(
-        "{{ kind: etcd, endpoints: [{endpoint:?}], prefix: /job/{active}/, active: {active}, {keys} }}"
+        "{{ kind: etcd, endpoints: {endpoints:?}, prefix: /job/{active}/, active: {active}, {keys} }}"
     );
     let gate = Setup {
         store,
@@ -293,4 +297,33 @@ fn the_documented_haproxy_avoids_a_gate_without_etcd_and_falls_back_if_all_are()
     ways[0].set(Mode::Pass);
     wait_for(["UP", "DOWN"]);
     assert!(takes_new_orders("b"));
+}
+
+/// One member of two is stopped, so the other one votes in vain, as after a split vote.
+#[test]
+fn a_new_holder_waits_while_etcd_has_no_leader() {
+    let (etcd, stub) = (etcd::Setup::members(2).start(), Stub::start());
+    // A request that is lost with the leader needs a second endpoint.
+    let second = Forwarder::before(etcd.members[0].client_port);
+    let endpoints = [&*etcd.endpoint(0), &*second.endpoint()];
+    let gates = ["one", "all"].map(|active| start_at(&stub, &endpoints, active, "owner_ttl: 60s"));
+    let control = etcd.control();
+    let began = Instant::now();
+    etcd.stop(1);
+    wait_until("the loss of the leader", || {
+        control.must(async |mut client| client.status().await).leader() == 0
+    });
+    std::thread::scope(|threads| {
+        for port in gates.iter().map(|gate| gate.port) {
+            threads.spawn(move || {
+                let reply = put("/orders/1", 7).send(port);
+                // On a busy machine, the election can outlast the gate's patience.
+                if reply.status != 503 || began.elapsed() < Duration::from_secs(4) {
+                    reply.is_ok();
+                }
+            });
+        }
+        std::thread::sleep(Duration::from_millis(300));
+        etcd.resume(1);
+    });
 }

@@ -13,6 +13,7 @@ use etcd_client::{
 };
 use parking_lot::Mutex;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
 use super::failure::Failure;
 use super::history::{History, Origin};
@@ -20,6 +21,7 @@ use super::member::Member;
 use super::settings::{DEADLINE, Settings};
 use super::stamps::{Stamp, Stamps};
 use super::values::Keys;
+use crate::base::pause::Pause;
 use crate::locks::random_id;
 
 /// All members, and the keys that this instance uses there.
@@ -233,32 +235,42 @@ impl Cluster {
     }
 
     /// The same, with this time for each member.
+    ///
+    /// While they vote, all members refuse at once, so they are asked again. Once a request has failed, later ones don't
+    /// wait for a leader.
     pub(super) async fn ask_within<T, F>(&self, deadline: Duration, request: F) -> Result<T, Failure>
     where
         T: Answer,
         F: AsyncFn(Client) -> Result<T, etcd_client::Error>,
     {
-        let (first, mut failure) = (self.preferred(), None);
-        for at in self.order() {
-            let found = match self.ask_at(at, deadline, &request).await {
-                Ok(answer) => {
+        let began = Instant::now();
+        let mut failure: Option<Failure> = None;
+        let mut has_seen_election = false;
+        loop {
+            let first = self.preferred();
+            for at in self.order() {
+                let found = match self.ask_at(at, deadline, &request).await {
+                    Ok(answer) => {
+                        self.prefer(first, at);
+                        self.answered(at);
+                        return Ok(answer);
+                    }
+                    Err(found) => found,
+                };
+                if found.is_of_the_cluster() {
+                    // The member has answered, even if with an error.
                     self.prefer(first, at);
                     self.answered(at);
-                    return Ok(answer);
+                    return Err(found);
                 }
-                Err(found) => found,
-            };
-            if found.is_of_the_cluster() {
-                // The member has answered, even if with an error.
-                self.prefer(first, at);
-                self.answered(at);
-                return Err(found);
+                has_seen_election |= matches!(found, Failure::NoLeader(_));
+                // If one member is unreachable, it may have done the write, so that no other failure may hide this one.
+                failure = failure.filter(Failure::is_unanswered).or(Some(found));
             }
-            // If one member is unreachable, it may have done the write, so that no other failure may hide this one.
-            failure = Some(match failure {
-                Some(Failure::Unreachable(what)) => Failure::Unreachable(what),
-                Some(_) | None => found,
-            });
+            if !has_seen_election || self.trouble().is_some() || began.elapsed() >= ELECTION_MAX {
+                break;
+            }
+            sleep(Pause::jittered(ELECTION_PAUSE)).await;
         }
         let failure = failure.expect("there is an endpoint: Settings::check");
         self.unanswered(&failure);
@@ -316,3 +328,7 @@ impl Cluster {
         *trouble = Some(failure.to_string());
     }
 }
+
+/// With etcd's default timeouts, that is enough for a second round after a split vote.
+const ELECTION_MAX: Duration = Duration::from_secs(4);
+const ELECTION_PAUSE: Duration = Duration::from_millis(200);

@@ -4,17 +4,20 @@
 use etcd_client::Error;
 
 use crate::clients::etcd::{
-    INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, RESOURCE_EXHAUSTED, chain, code_of,
-    is_login_over, with_causes,
+    INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNAVAILABLE, chain,
+    code_of, is_login_over, with_causes,
 };
 use crate::marks::ledger::StoreError;
 
-/// Why a request has no result. Except for [`Failure::Unreachable`] and [`Failure::Foreign`], nothing was written.
+/// Why a request has no result. Unless it [is unanswered](Failure::is_unanswered) or [`Failure::Foreign`], nothing was written.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(super) enum Failure {
     /// There was no answer, or an unclear one: a write may have taken effect, or may still do so.
     #[error("etcd gives no answer: {0}")]
     Unreachable(String),
+    /// The same, but the member has said that it knows no leader. An election may end that soon.
+    #[error("etcd gives no answer: {0}")]
+    NoLeader(String),
     /// The member that answered has another history than the known one. A write there counts for nothing.
     #[error("etcd has another history: {0}")]
     Foreign(String),
@@ -66,6 +69,11 @@ impl Failure {
         }
     }
 
+    /// Whether etcd has not said what became of the request.
+    pub(super) fn is_unanswered(&self) -> bool {
+        matches!(self, Failure::Unreachable(_) | Failure::NoLeader(_))
+    }
+
     /// Whether all members would answer the same, so that there is no use in asking another one.
     pub(super) fn is_of_the_cluster(&self) -> bool {
         match self {
@@ -76,7 +84,11 @@ impl Failure {
             | Failure::Compacted
             | Failure::LeaseGone
             | Failure::Denied(_) => true,
-            Failure::Unreachable(_) | Failure::Foreign(_) | Failure::Busy | Failure::LoginOver => false,
+            Failure::Unreachable(_)
+            | Failure::NoLeader(_)
+            | Failure::Foreign(_)
+            | Failure::Busy
+            | Failure::LoginOver => false,
         }
     }
 
@@ -84,7 +96,7 @@ impl Failure {
     pub(super) fn told(&self) -> StoreError {
         match self {
             Failure::NoSpace => StoreError::Full(self.to_string()),
-            Failure::Unreachable(what) => StoreError::Away(what.clone()),
+            Failure::Unreachable(what) | Failure::NoLeader(what) => StoreError::Away(what.clone()),
             other => StoreError::Failed(other.to_string()),
         }
     }
@@ -109,15 +121,17 @@ fn of_status(code: i32, text: &str) -> Failure {
         OUT_OF_RANGE if says("compacted") => Failure::Compacted,
         OUT_OF_RANGE if says("decoded message length too large") => Failure::AnswerTooLarge,
         NOT_FOUND if says("lease not found") => Failure::LeaseGone,
+        UNAVAILABLE if says("no leader") => Failure::NoLeader(text.to_owned()),
         _ => Failure::Unreachable(text.to_owned()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Failure, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, RESOURCE_EXHAUSTED, of_status};
+    use super::{
+        Failure, INVALID_ARGUMENT, NOT_FOUND, OUT_OF_RANGE, RESOURCE_EXHAUSTED, UNAVAILABLE, of_status,
+    };
 
-    const UNAVAILABLE: i32 = 14;
     const UNAUTHENTICATED: i32 = 16;
 
     #[test]
@@ -182,7 +196,7 @@ mod tests {
             (INVALID_ARGUMENT, "new words"),
             (RESOURCE_EXHAUSTED, "new words"),
         ] {
-            assert_eq!(of_status(code, text), Failure::Unreachable(text.to_owned()));
+            assert!(of_status(code, text).is_unanswered(), "{text}");
         }
     }
 }

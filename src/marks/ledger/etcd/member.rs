@@ -64,6 +64,11 @@ impl Member {
                 self.give_up(&connection);
                 self.unreachable(&what)
             }
+            Failure::NoLeader(what) => {
+                // Behind a balancer, a new connection may reach another member.
+                self.give_up(&connection);
+                Failure::NoLeader(format!("{}: {what}", self.endpoint))
+            }
             Failure::LoginOver => Failure::Denied(match settings.login {
                 Some(_) => "etcd refuses the login token that it has just issued".to_owned(),
                 None => "a login is required; set store.username and store.password_file".to_owned(),

@@ -84,7 +84,7 @@ impl Probe {
 
     async fn ask(&self, cluster: &Cluster, at: usize) -> Result<(), Failure> {
         let outcome = Box::pin(write_nothing(cluster, at)).await;
-        if !matches!(outcome, Err(Failure::Unreachable(_))) {
+        if !outcome.as_ref().is_err_and(Failure::is_unanswered) {
             *self.silence.lock() = Duration::ZERO;
             self.is_silent.store(false, Ordering::Relaxed);
         }

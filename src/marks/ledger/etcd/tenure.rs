@@ -273,7 +273,8 @@ impl Renewal<'_> {
                 // could admit writes. So after a long lapse, only a member that answers gets renewals.
                 if is_long_lapsed {
                     let answered = self.still_owner(at, DEADLINE).await;
-                    chances -= u8::from(!matches!(answered, Err(Missed::Failure(Failure::Unreachable(_)))));
+                    let is_silent = matches!(&answered, Err(Missed::Failure(why)) if why.is_unanswered());
+                    chances -= u8::from(!is_silent);
                     answered?;
                 }
                 let sent_at = boot_now();
@@ -312,7 +313,7 @@ impl Renewal<'_> {
             async { Ok(keep_alive(self.cluster, at, self.tenure.lease.id, self.deadline()).await) },
             async {
                 match self.cluster.catch_up_at(at, self.deadline()).await {
-                    Err(silent @ Failure::Unreachable(_)) => Err(Missed::Failure(silent)),
+                    Err(silent) if silent.is_unanswered() => Err(Missed::Failure(silent)),
                     answered => Ok(answered),
                 }
             }
