@@ -8,7 +8,7 @@ import fronts
 from daemons import Daemon, leader_of, start_etcd
 from databases import Database
 from harness import free_port, listens
-from service import Services, listener
+from service import POOL_SIZE, Services, listener
 
 MYSQL_DOWN_SECONDS = 5
 AWAY_SECONDS = 60
@@ -53,7 +53,12 @@ def one_gate_loses_etcd(stage):
     with stage.event(), relay.frozen():
         wait_without_etcd(stage, LOST_SECONDS, stage.gates[:1])
     stage.check_store(database.written())
-    stage.must_have_no_errors(services.unlocked)
+    *pooled, unpooled = services.unlocked
+    stage.must_have_no_errors([unpooled])
+    # For its proof, the other gate ends each session that has ever carried a token.
+    for client in pooled:
+        is_over = not any(attempt.error for attempt in last_part(stage, client, LOST_SECONDS))
+        stage.must(is_over and len(client.errors()) <= POOL_SIZE, f"{client.name}: has errors: {client.errors()}")
     for client in services.locked:
         errors = [attempt.error for attempt in last_part(stage, client, LOST_SECONDS) if attempt.ended < stage.ended]
         stage.must(errors and not any(errors), f"{client.name}: has not found its way to the ready gate")
