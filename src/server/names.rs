@@ -63,8 +63,8 @@ impl<'c> Names<'c> {
     /// Whether a gate has served with the present rules of each listener.
     pub(super) fn have_served(&self, stored: &[Entry]) -> bool {
         self.own.iter().enumerate().all(|(at, own)| {
-            let mut stored = stored.iter().filter(|entry| self.is_successor(at, entry));
-            stored.any(|entry| (&entry.description, &entry.locks) == (&own[0].description, &own[0].locks))
+            let mut earlier = stored.iter().filter(|entry| self.is_successor(at, entry, stored));
+            earlier.any(|entry| (&entry.description, &entry.locks) == (&own[0].description, &own[0].locks))
         })
     }
 
@@ -86,7 +86,7 @@ impl<'c> Names<'c> {
             let mut patterns = Vec::new();
             for entry in stored
                 .iter()
-                .filter(|entry| self.is_successor(at, entry) && !self.has(at, entry))
+                .filter(|entry| self.is_successor(at, entry, stored) && !self.has(at, entry))
             {
                 let Some(earlier) = entry.settings(one) else {
                     tracing::error!(listener = &*one.listener.name, "{UNREADABLE}");
@@ -103,10 +103,10 @@ impl<'c> Names<'c> {
 
     /// Adds the own entries, and removes those that they make needless. `forget` removes all others of these listeners.
     pub(super) fn record(&self, stored: &mut Vec<Entry>, forget: bool) {
-        let own = self.entries();
+        let (own, before) = (self.entries(), stored.clone());
         stored.retain(|entry| {
             let mut successors = (0..self.own.len())
-                .filter(|at| self.is_successor(*at, entry))
+                .filter(|at| self.is_successor(*at, entry, &before))
                 .peekable();
             // A removed listener may come back, and then looks for its own entry.
             let is_removed = own
@@ -128,17 +128,31 @@ impl<'c> Names<'c> {
     }
 
     /// Whether this listener may get the clients of the entry's listener, as in [`super::succession::successors`].
-    fn is_successor(&self, at: usize, entry: &Entry) -> bool {
-        let is_alike = |own: &&Entry| own.description.list.protocol == entry.description.list.protocol;
-        let mut present = self.own.iter().map(|own| &own[0]).filter(is_alike);
-        let namesake = present.find(|own| own.listener == entry.listener);
-        let has_lost_rules =
-            namesake.is_none_or(|own| own.description.list.rules.len() < entry.description.list.rules.len());
+    fn is_successor(&self, at: usize, entry: &Entry, stored: &[Entry]) -> bool {
         let own = &self.own[at][0];
-        is_alike(&own)
-            && (own.listener == entry.listener
-                || namesake.is_none() && own.port == entry.port
-                || has_lost_rules && own.upstream == entry.upstream)
+        if own.description.list.protocol != entry.description.list.protocol {
+            return false;
+        }
+        let replacements = self.replacements(entry, stored);
+        let has_lost_rules = replacements
+            .iter()
+            .all(|new| new.description.list.rules.len() < entry.description.list.rules.len());
+        replacements.iter().any(|new| new.listener == own.listener)
+            || replacements.is_empty() && own.port == entry.port
+            || has_lost_rules && own.upstream == entry.upstream
+    }
+
+    /// What the entry's listener is now: the one with its name, or else those at its port whose names are new.
+    fn replacements(&self, entry: &Entry, stored: &[Entry]) -> Vec<&Entry> {
+        let present = self.own.iter().map(|own| &own[0]);
+        let alike = present.filter(|own| own.description.list.protocol == entry.description.list.protocol);
+        if let Some(namesake) = alike.clone().find(|own| own.listener == entry.listener) {
+            return vec![namesake];
+        }
+        let is_new = |own: &Entry| stored.iter().all(|known| known.listener != own.listener);
+        alike
+            .filter(|own| own.port == entry.port && is_new(own))
+            .collect()
     }
 
     fn has(&self, at: usize, entry: &Entry) -> bool {

@@ -1,7 +1,8 @@
 //! A reload gives a resource another name. An old holder stays shut out, and the present holder goes on.
 
 use crate::harness::gate::sessions::{self, Backend, Manners};
-use crate::harness::gate::{Gate, RULE, Setup, ask, put, rule_with, start_with, wait_until};
+use crate::harness::gate::{Gate, RULE, Setup, Stub, ask, put, rule_with, start_with, wait_until};
+use crate::harness::ports::free_port;
 use crate::harness::redis::{self, Client};
 
 fn change_rules(gate: &mut Gate, from: &str, to: &str) {
@@ -60,6 +61,55 @@ fn old_names_outlast_a_configuration_that_does_not_fence_them() {
         change_rules(&mut gate, &pause, &rule.replace("bucket/", "new/"));
         gate.send(put("/a/k", 33)).is(412, "stale-token");
     }
+}
+
+/// A further listener for the stub, to follow the rules of the first one.
+fn listener(name: &str, bind: &str, stub: &Stub, resource: &str) -> String {
+    let rules = RULE.replace("bucket/{bucket}", resource);
+    let url = format!("http://127.0.0.1:{}", stub.port);
+    format!("\n  - name: {name}\n    bind: {bind:?}\n    upstream: {{ url: {url:?} }}\n    rules:{rules}")
+}
+
+#[test]
+fn a_listener_with_a_new_name_gives_its_resources_to_no_other_one() {
+    let restart: fn(&mut Gate) = |gate| {
+        gate.stop();
+        gate.start_on_its_ports();
+    };
+    for apply in [restart, |gate| gate.reload()] {
+        let (stub, port) = (Stub::start(), free_port());
+        let rules = [
+            RULE.to_owned(),
+            listener("one", &format!("127.0.0.1:{port}"), &stub, "job-a"),
+            listener("two", &format!("127.0.0.2:{port}"), &stub, "job-b"),
+        ];
+        let mut gate = Setup::rules(&rules.concat()).start(stub.port);
+        put("/a/k", 100).send(port).is_ok();
+        for (from, to) in [("name: one", "name: first"), ("name: first", "name: one")] {
+            gate.setup.rules = gate.setup.rules.replace(from, to);
+            apply(&mut gate);
+            gate.send(put("/b/k", 5)).is_ok();
+            put("/a/k", 99).send(port).is(412, "stale-token");
+            assert!(!gate.log().contains("new names"), "{}", gate.log());
+        }
+    }
+}
+
+#[test]
+fn a_listener_that_moves_to_the_port_of_a_removed_one_is_not_its_only_successor() {
+    let stub = Stub::start();
+    let [first, second] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let rules = [
+        RULE.to_owned(),
+        listener("one", &first, &stub, "job-a"),
+        listener("two", &second, &stub, "job-b"),
+    ];
+    let mut gate = Setup::rules(&rules.concat()).start(stub.port);
+    gate.raise("job-a", 100);
+    gate.stop();
+    gate.setup.rules = RULE.to_owned() + &listener("two", &first, &stub, "job-b");
+    gate.start_on_its_ports();
+    gate.send(put("/a/k", 99)).is(412, "stale-token");
 }
 
 #[test]
