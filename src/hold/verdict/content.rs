@@ -14,6 +14,8 @@ pub(in crate::hold) enum Part<'d> {
     Data(&'d [u8]),
     /// Without it, the write was cut.
     End,
+    /// The request only prepares a write with this head. If it fails, the client may never send the values.
+    Prepared(Fingerprint),
 }
 
 /// A hash that doesn't depend on how its bytes are split.

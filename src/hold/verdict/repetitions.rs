@@ -3,7 +3,7 @@
 //! | `hold` has seen | its repetition |
 //! | --- | --- |
 //! | the whole write | a later attempt with the same content. Each attempt repeats one write. If it fails too, it is missing in its place |
-//! | only its start | a later write of the same command line, which begins in the same way and reaches the store |
+//! | only its start, or its preparation | a later write of the same command line, which begins in the same way and reaches the store |
 //! | only a login or a `BEGIN` | a later one of the same command line |
 //!
 //! A write may fail only after its repetition has ended. So both are collected, and compared from time to time.

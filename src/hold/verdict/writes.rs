@@ -17,6 +17,8 @@ pub(super) struct Writes {
     unsettled: VecDeque<(u64, Attempt)>,
     /// The newest write, while more of its data may come.
     open: Option<OpenWrite>,
+    /// The writes that a request without an answer prepares, and doesn't run. Each counts as the start of a write.
+    prepared: VecDeque<(u64, Attempt)>,
     /// The number of the newest request. The first one has 1.
     sent: u64,
     /// The number of the latest request that has ended.
@@ -66,12 +68,16 @@ impl Writes {
     pub(super) fn note_part(&mut self, part: Part<'_>, request: Option<&Request>, client: &mut Client<'_>) {
         match (part, &mut self.open) {
             (Part::Head(head), _) => self.begin(head, request, client),
+            (Part::Prepared(head), _) if self.prepared.len() < KEPT_MAX => {
+                let attempt = self.attempt(head, request, client);
+                self.prepared.push_back((self.sent, attempt));
+            }
             (Part::Data(data), Some(open)) => open.attempt.content.add(data),
             (Part::End, Some(open)) => {
                 open.attempt.is_whole = true;
                 self.end_data(client);
             }
-            (Part::Data(_) | Part::End, None) => {}
+            (Part::Data(_) | Part::End, None) | (Part::Prepared(_), _) => {}
         }
     }
 
@@ -88,7 +94,7 @@ impl Writes {
         let own = self.ended..self.ended + 1;
         match outcome {
             Outcome::Done => self.settle(0..own.end, &WriteResult::Arrived, client),
-            Outcome::Uncommitted => {}
+            Outcome::Uncommitted => client.record_all(&mut self.prepared, &own, &WriteResult::Arrived),
             Outcome::Declined => self.settle(own, &WriteResult::Arrived, client),
             Outcome::Unavailable => self.settle(own, &WriteResult::GivenUp, client),
             Outcome::NoSession => return self.settle(own, &WriteResult::GivenUp, client),
@@ -155,15 +161,10 @@ impl Writes {
 
     fn begin(&mut self, head: Fingerprint, request: Option<&Request>, client: &mut Client<'_>) {
         self.end_data(client);
-        self.last_write_at = Some(client.now);
-        let creation = request.filter(|request| matches!(request.effect, Effect::NewFolder(_)));
-        let attempt = Attempt {
-            what: request.map_or("a statement", |request| &request.what).to_owned(),
-            content: client.repetitions.begin(Fingerprint::of((head, client.database))),
-            is_whole: false,
-            new_folder: creation.and_then(|request| Some(request.target.as_ref()?.name.clone())),
-            sent_at: client.now,
-        };
+        let attempt = self.attempt(head, request, client);
+        // The write stands for its preparation.
+        self.prepared
+            .pop_back_if(|(_, prepared)| prepared.content.head == attempt.content.head);
         self.open = Some(OpenWrite {
             request: self.sent,
             attempt,
@@ -171,13 +172,22 @@ impl Writes {
         });
     }
 
+    fn attempt(&mut self, head: Fingerprint, request: Option<&Request>, client: &Client<'_>) -> Attempt {
+        self.last_write_at = Some(client.now);
+        let creation = request.filter(|request| matches!(request.effect, Effect::NewFolder(_)));
+        Attempt {
+            what: request.map_or("a statement", |request| &request.what).to_owned(),
+            content: client.repetitions.begin(Fingerprint::of((head, client.database))),
+            is_whole: false,
+            new_folder: creation.and_then(|request| Some(request.target.as_ref()?.name.clone())),
+            sent_at: client.now,
+        }
+    }
+
     /// Gives a result to the writes of these requests that have none yet.
     fn settle(&mut self, requests: Range<u64>, result: &WriteResult, client: &mut Client<'_>) {
-        let index_of = |request| self.unsettled.partition_point(|(own, _)| *own < request);
-        let settled = index_of(requests.start)..index_of(requests.end);
-        for (_, attempt) in self.unsettled.drain(settled) {
-            client.record(attempt, result.clone());
-        }
+        client.record_all(&mut self.unsettled, &requests, result);
+        client.record_all(&mut self.prepared, &requests, result);
         if let Some(open) = self.open.as_mut().filter(|open| requests.contains(&open.request)) {
             open.result.get_or_insert_with(|| result.clone());
         }
@@ -189,6 +199,20 @@ impl Writes {
 }
 
 impl Client<'_> {
+    /// Takes the writes of these requests from the queue.
+    fn record_all(
+        &mut self,
+        queue: &mut VecDeque<(u64, Attempt)>,
+        requests: &Range<u64>,
+        result: &WriteResult,
+    ) {
+        let index_of = |request| queue.partition_point(|(own, _)| *own < request);
+        let settled = index_of(requests.start)..index_of(requests.end);
+        for (_, attempt) in queue.drain(settled) {
+            self.record(attempt, result.clone());
+        }
+    }
+
     fn record(&mut self, attempt: Attempt, result: WriteResult) {
         match result {
             WriteResult::Arrived => self.repetitions.note_arrived(attempt, self.command),

@@ -49,6 +49,11 @@ impl SqlWrite {
             reads_file: false,
         }
     }
+
+    /// Tells the judge that the newest request prepares it.
+    pub(super) fn report_prepared<N>(self, session: &Session<'_, N>) {
+        session.report_part(Part::Prepared(self.head));
+    }
 }
 
 impl WriteParts {

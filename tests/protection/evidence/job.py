@@ -146,6 +146,12 @@ class Postgres(Sql):
         self.second = self.second or importlib.import_module("psycopg").connect(self.connection.dsn, autocommit=True)
         self.second.execute("INSERT INTO t VALUES (%s)", [name], prepare=True, binary=is_known)
 
+    def prepare(self, name):
+        """As pgx does, it sends the statement only after the answer to its preparation."""
+        self.second = self.second or importlib.import_module("psycopg").connect(self.connection.dsn, autocommit=True)
+        if not self.second.pgconn.prepare(b"", f"INSERT INTO t VALUES ('{name}')".encode()).error_message:
+            self.second.pgconn.exec_prepared(b"", [])
+
     def load(self, name):
         self.connection.cursor().copy_expert("COPY t FROM STDIN", io.StringIO(f"first\n{name}\n"))
 
@@ -182,6 +188,11 @@ class Mysql(Sql):
             self.connection._execute_command(0x18, self.statement + b"\0\0" + name.encode())
         value = b"" if is_ahead else bytes([len(name)]) + name.encode()
         self.connection._execute_command(0x17, self.statement + b"\0\1\0\0\0\0" + types + value)
+        self.connection._read_packet()
+
+    def prepare(self, name):
+        self.connection._execute_command(0x16, f"INSERT INTO t VALUES ('{name}')")
+        self.connection._execute_command(0x17, self.connection._read_packet().get_bytes(1, 4) + b"\0\1\0\0\0")
         self.connection._read_packet()
 
     def bind_long(self, name):

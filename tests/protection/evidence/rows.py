@@ -136,6 +136,12 @@ COMPARED += [
     ("a prepared write is repeated on a new connection", "postgres mysql", 0, f"{LOST_BINDING}; bind a/#2"),
     ("a prepared write with other values repeats nothing", "postgres mysql", 76, f"{LOST_BINDING}; bind a/#3"),
 ]
+LOST_PREPARATION = "connect; prepare a/#1; FREEZE_GATE; &prepare a/#2; START_GATE; connect"
+COMPARED += [
+    ("exact: a lost preparation is repeated", "postgres mysql", 0, f"{LOST_PREPARATION}; prepare a/#2"),
+    ("exact: another text follows a lost preparation", "postgres", ONLY_EXACT, f"{LOST_PREPARATION}; prepare a/#3"),
+    ("exact: another text follows a lost preparation", "mysql", ONLY_EXACT, f"{LOST_PREPARATION}; prepare a/#3"),
+]
 LOST_SCRIPT = f"{FIRST}; FREEZE_GATE; &script EVALSHA 50 a/#2; START_GATE; connect"
 COMPARED += [
     ("EVAL repeats a lost EVALSHA", "redis", 0, f"{LOST_SCRIPT}; script EVAL 50 a/#2"),

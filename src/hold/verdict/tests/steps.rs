@@ -46,6 +46,18 @@ pub(super) fn step(job: &mut Job, words: &str) {
                 job.note_part(Part::End);
             }
         }
+        // Prepares the statement of "put", or the one with this name. "bind" runs the former in the same request.
+        "prepare" => {
+            job.note(Event::Sent(Request::prelude("SET a")));
+            let text = if name.is_empty() { "a" } else { name };
+            job.note_part(Part::Prepared(Fingerprint::of(text)));
+        }
+        "bind" => {
+            let effect = write("a").effect;
+            job.note(Event::Extended { what: None, effect });
+            job.note_part(Part::Head(Fingerprint::of("a")));
+            step(job, &format!("rest {name}"));
+        }
         "follow" => job.has_led = false,
         "wait" => _ = job.wait(name.parse().unwrap()),
         "connect" => _ = job.connect(1),

@@ -456,6 +456,19 @@ fn under_exact_only_the_same_write_repeats_a_failed_one() {
         ),
         ("start x; connect; put xy; done", "shown"),
         ("put xy; draining; start x; draining; put xy; done", "shown"),
+        ("prepare; draining; put x; done", "shown"),
+        ("prepare b; draining; put x; done", MISSING),
+        (
+            "put y; done; prepare b; break; connect; put x; done",
+            "unknown: --exact",
+        ),
+        ("prepare b; draining; prepare b; done; put x; done", "shown"),
+        ("prepare b; done; put x; done; break", "shown"),
+        ("prepare b; queued; put x; draining; put x; done", "shown"),
+        (
+            "run a; prepare; bind x; draining; break; connect; run b; put x; done",
+            "shown",
+        ),
         (
             "run a; login a; draining; break; connect; run a; login a; done; put x; done",
             "shown",

@@ -100,12 +100,8 @@ impl Commands {
                 statement.run()
             }
             Some(COM_STMT_PREPARE) => {
-                let sql = self.sql(command, is_whole);
-                let statement = note.prepares.insert(Statement::read(sql, is_strict));
-                statement.parameters = if is_strict { sql.parameters() } else { 0 };
-                prepared.keep(&LAST_PREPARED, statement.clone());
                 self.rest = Rest::Text;
-                statement.prepare()
+                return prepare(self.sql(command, is_whole), note, prepared, session);
             }
             Some(COM_STMT_EXECUTE | COM_STMT_BULK_EXECUTE) => {
                 return self.execute(command, note, prepared, session);
@@ -191,6 +187,18 @@ impl Commands {
             self.parts.add(piece, session);
         }
         drop_long_data(number, prepared);
+    }
+}
+
+fn prepare(sql: Sql<'_>, mut note: Note, prepared: &mut Prepared, session: &Session<'_, Note>) {
+    let is_strict = session.port.is_strict;
+    let statement = note.prepares.insert(Statement::read(sql, is_strict));
+    statement.parameters = if is_strict { sql.parameters() } else { 0 };
+    prepared.keep(&LAST_PREPARED, statement.clone());
+    let (request, write) = (statement.prepare(), statement.write());
+    session.expect(request, note);
+    if let Some(write) = write {
+        write.report_prepared(session);
     }
 }
 

@@ -95,6 +95,9 @@ impl Batches {
     fn parse(&mut self, name: &[u8], sql: Sql<'_>, session: &Session<'_, Own>) {
         let statement = Statement::read(sql, session.port.is_strict);
         self.add(statement.prepare(), session);
+        if let Some(write) = statement.write() {
+            write.report_prepared(session);
+        }
         self.prepared.keep(name, statement);
         if !sql.is_whole {
             self.rest = Rest::Text(name.to_vec());
