@@ -42,6 +42,9 @@ pub(crate) enum PollError {
     /// It runs, and refuses the gate's login or question. The text has the cure.
     #[error("{0}")]
     Refuses(String),
+    /// It runs, and the gate's user has all the connections that it may have. That can pass.
+    #[error("{0}; raise this user's limit of connections")]
+    UserLimit(String),
     /// It may run or not.
     #[error("{0}")]
     Silent(String),
@@ -157,7 +160,9 @@ async fn poll<M: Member>(
         let pause = match answer {
             Err(PollError::Refuses(_)) => Pause::jittered(times.pause * REFUSED_PAUSES),
             // It doesn't grow, because this server may be the next primary.
-            Err(PollError::Down | PollError::Silent(_)) => Pause::jittered(times.pause),
+            Err(PollError::Down | PollError::UserLimit(_) | PollError::Silent(_)) => {
+                Pause::jittered(times.pause)
+            }
             Ok(_) => times.pause,
         };
         answers.send_replace(Some(Polled { answer, asked_at }));
@@ -189,7 +194,7 @@ async fn ask<M: Member>(member: &M, kept: Option<Kept<M>>) -> Result<(M::Answer,
     match (member.open().await, spare) {
         (Ok(mut link), _) => Ok((member.ask(&mut link).await?, (link, Instant::now()))),
         // A server without a free connection still has its role.
-        (Err(PollError::Silent(_)), Some(spare)) => Ok(spare),
+        (Err(PollError::UserLimit(_) | PollError::Silent(_)), Some(spare)) => Ok(spare),
         (Err(error), _) => Err(error),
     }
 }

@@ -18,7 +18,9 @@ impl OwnLogin {
     /// For a login that has failed.
     pub(crate) fn after(error: PollError) -> OwnLogin {
         match error {
-            PollError::Refuses(why) => OwnLogin::Fails(format!("the gate's own user can't log in: {why}")),
+            PollError::Refuses(_) | PollError::UserLimit(_) => {
+                OwnLogin::Fails(format!("the gate's own user can't log in: {error}"))
+            }
             PollError::Down | PollError::Silent(_) => OwnLogin::Unknown,
         }
     }

@@ -8,6 +8,7 @@ use crate::harness::locks::PASSWORD;
 for_both!(
     wrong_password_and_missing_right_are_told_until_they_are_cured,
     reload_warns_of_an_unknown_user,
+    user_without_a_second_connection_is_told,
 );
 
 fn wrong_password_and_missing_right_are_told_until_they_are_cured(db: &Database) {
@@ -55,6 +56,19 @@ fn reload_warns_of_an_unknown_user(db: &Database) {
         output.contains("listener store: the gate's own user can't log in")
     });
     is_told(&gate, "upstream.username");
+}
+
+/// The gate keeps one connection to ask for the server's role, and proof needs another. The first trial may come
+/// before both, but the user also lacks its rights, so the next one follows soon.
+fn user_without_a_second_connection_is_told(db: &Database) {
+    let user = add_user(db, "limited_user", "");
+    let limit = db.pick("CONNECTION LIMIT 1", "WITH MAX_USER_CONNECTIONS 1");
+    db.direct().run(&format!("ALTER USER {user} {limit}"));
+    let password = format!("password_file: {:?}", PKI.path("password"));
+    let setup = db.setup("").upstream(&format!("username: {user}"));
+    let gate = setup.upstream(&password).start(db.port);
+    gate.wait_for_log("raise this user's limit of connections");
+    assert_eq!(gate.metric("fencegate_upstream_trouble", &[]), 1.0);
 }
 
 #[track_caller]

@@ -259,7 +259,9 @@ impl Memory {
     fn may_still_write(&self, at: usize, host: &Host) -> bool {
         matches!(
             host.answer(),
-            None | Some(Err(PollError::Silent(_) | PollError::Refuses(_)))
+            None | Some(Err(PollError::Silent(_)
+                | PollError::UserLimit(_)
+                | PollError::Refuses(_)))
         ) && self.why_old(at).is_none()
     }
 
@@ -274,7 +276,7 @@ impl Memory {
             Err(error @ PollError::Refuses(_)) => {
                 Some(format!("another may do so too. {}", error.of(&host.url)))
             }
-            Err(PollError::Silent(_)) if was_concurrent => Some(format!(
+            Err(PollError::Silent(_) | PollError::UserLimit(_)) if was_concurrent => Some(format!(
                 "so did {}, which is silent now; stop it or make it read-only, or take it out of upstream.url",
                 host.url
             )),

@@ -196,7 +196,7 @@ impl From<PollError> for CheckError {
                 CheckError::Other("nothing listens at the address of the session's server".into())
             }
             PollError::Refuses(_) => CheckError::Rights,
-            PollError::Silent(why) => {
+            PollError::Silent(why) | PollError::UserLimit(why) => {
                 CheckError::Other(format!("the session's server can't be asked: {why}"))
             }
         }

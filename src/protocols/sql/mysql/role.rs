@@ -72,6 +72,9 @@ impl From<Error> for PollError {
             Error::Other(cause) if cause.is::<UnknownPlugin>() => PollError::Refuses(
                 "upstream.username needs mysql_native_password or caching_sha2_password".into(),
             ),
+            Error::Server(said) if USER_LIMITS.contains(&said.code) => {
+                PollError::UserLimit(PollError::quoted(said.message))
+            }
             Error::Server(said) if PASSING.contains(&said.code) => {
                 PollError::Silent(PollError::quoted(said.message))
             }
@@ -95,4 +98,6 @@ const SIGNS: [(&str, &str); 5] = [
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('hostname', 'port', 'datadir', 'server_id', \
     'server_uuid', 'server_uid', 'super_read_only', 'read_only', 'innodb_read_only', 'transaction_read_only', 'tx_read_only')";
 /// Too many connections, a shutdown, and a statement or a connection that was killed.
-const PASSING: [u16; 7] = [1040, 1053, 1203, 1226, 1317, 1927, 3032];
+const PASSING: [u16; 5] = [1040, 1053, 1317, 1927, 3032];
+/// The limit that each user has, and those of one account.
+const USER_LIMITS: [u16; 2] = [1203, 1226];

@@ -1,6 +1,7 @@
 //! The connections of the gate's own user to a PostgreSQL server, and the question whether it takes writes.
 
 use tokio_postgres::config::ChannelBinding;
+use tokio_postgres::error::DbError;
 use tokio_postgres::{Config, Error, SimpleQueryMessage, SimpleQueryRow};
 
 use crate::clients::postgres::{self, Connection, has_class, text_of};
@@ -162,6 +163,11 @@ impl From<Error> for PollError {
         let cause = std::error::Error::source(&error);
         let is_of_network = error.is_closed() || cause.is_some_and(|cause| cause.is::<std::io::Error>());
         let text = PollError::quoted(text_of(&error));
+        // A full server has the same code, so only the server's function tells them apart.
+        let routine = error.as_db_error().and_then(DbError::routine);
+        if has_class(&error, &["53"]) && routine == Some("InitializeSessionUserId") {
+            return PollError::UserLimit(text);
+        }
         // The server starts, stops, or has no free connection.
         match is_of_network || has_class(&error, &["08", "40", "53", "57"]) {
             true => PollError::Silent(text),
