@@ -9,10 +9,10 @@ mod absence;
 mod accepting;
 mod caught;
 mod driver;
+mod fallback;
 mod finishing;
 mod handshake;
 mod http;
-mod lib_pq;
 mod local_tls;
 mod login;
 mod mysql;
@@ -50,6 +50,7 @@ use tokio::time::timeout;
 pub(super) use self::absence::{Absence, is_worth_a_wait};
 use self::accepting::{accept, listen};
 pub(super) use self::caught::CaughtPorts;
+use self::fallback::{Fallbacks, TlsTry, note_plain};
 use self::nodes::NodePorts;
 use self::opening::Link;
 use self::peer::{Denied, Guard};
@@ -112,6 +113,7 @@ struct Port {
     /// Otherwise its client chooses among several ports, and a wait would keep it from the next one.
     is_only_gate: bool,
     absence: Absence,
+    fallbacks: Fallbacks,
     /// Why the gate could not be reached the last time.
     connect_error: Mutex<Option<io::Error>>,
     /// The sockets that `hold` has connected for the job, with their inodes. They need no check.
@@ -206,6 +208,7 @@ impl Ports {
                 purpose: Purpose::Given,
                 is_only_gate,
                 absence: Absence::default(),
+                fallbacks: Fallbacks::default(),
                 connect_error: Mutex::default(),
                 own_clients: Mutex::default(),
             })
@@ -351,10 +354,15 @@ impl Port {
             let session = Session::open(self, Some(peer));
             session.expect(Request::prelude("a connection"), ());
             session.fail_all(&Failure::new(RefusalKind::Temporary, NO_TLS));
-            return self.warn_of_tls("a client begins with TLS");
+            let tls = TlsTry::begin(&client, self).await;
+            drop(client);
+            return tls.warn_unless_it_falls_back("a client begins with TLS").await;
         }
         match self.gate.protocol {
-            Protocol::Http => http::serve(client, self).await,
+            Protocol::Http => {
+                note_plain(&client, self).await;
+                http::serve(client, self).await;
+            }
             Protocol::Redis => redis::serve(client, self).await,
             Protocol::Postgres => postgres::serve(client, self).await,
             Protocol::Mysql => mysql::serve(client, self).await,

@@ -236,7 +236,7 @@ fn url(scheme: &str, gate: &Gate) -> String {
     format!("{scheme}://me@127.0.0.1:{}/app", gate.port)
 }
 
-fn turn_tls_on(server: &Service, pki: &Pki) {
+pub fn turn_tls_on(server: &Service, pki: &Pki) {
     let data = server.folder.path().join("data");
     let key = data.join("server.key");
     fs::copy(pki.path("server.pem"), data.join("server.crt")).unwrap();

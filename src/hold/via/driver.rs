@@ -5,15 +5,13 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read};
-use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt;
 
 use memchr::memmem;
 use parking_lot::Mutex;
 use tokio::task::spawn_blocking;
 
-use super::opening::Link;
-use super::{Port, peer};
+use super::peer;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Driver {
@@ -27,24 +25,23 @@ pub(super) enum Driver {
 type FileVersion = (u64, u64, i64);
 
 impl Driver {
-    /// False also if the client is no process of the job, or hides its files.
-    pub(super) async fn is_in(self, client: &Link, port: &Port) -> bool {
-        let Some(peer) = client.stream.peer_address() else {
+    /// False also if the process is unknown, or hides its files.
+    pub(super) async fn is_in(self, process: Option<i32>) -> bool {
+        let Some(process) = process else {
             return false;
         };
-        let port = port.id.number;
         let search = move || {
-            let files = self.possible_files(peer, port);
+            let files = self.possible_files(process);
             files.iter().any(|file| self.is_in_file(file).unwrap_or(false))
         };
         spawn_blocking(search).await.unwrap_or(false)
     }
 
-    fn possible_files(self, peer: SocketAddr, port: u16) -> Vec<File> {
+    fn possible_files(self, process: i32) -> Vec<File> {
         match self {
-            Driver::LibPq => Vec::from_iter(peer::program(peer, port)),
+            Driver::LibPq => Vec::from_iter(peer::program(process)),
             // Under an emulator or a loader, the process's own program is that one.
-            Driver::MariadbProgram => peer::mapped_code(peer, port, &["maria", "mysql"]).unwrap_or_default(),
+            Driver::MariadbProgram => peer::mapped_code(process, &["maria", "mysql"]).unwrap_or_default(),
         }
     }
 

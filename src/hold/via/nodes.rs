@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use super::fallback::Fallbacks;
 use super::finishing::FinishLimit;
 use super::{Absence, Port, Purpose, accept, handshake, http, listen};
 use crate::endpoint::{Endpoint, UrlError};
@@ -131,6 +132,7 @@ impl Port {
             purpose,
             is_only_gate: self.is_only_gate,
             absence: Absence::default(),
+            fallbacks: Fallbacks::default(),
             connect_error: Mutex::default(),
             own_clients: Mutex::default(),
         });

@@ -11,8 +11,11 @@ use std::time::{Duration, Instant};
 use memchr::memmem;
 use parking_lot::Mutex;
 use socket2::Type;
+use tokio::task::spawn_blocking;
 
 use self::descriptors::{UsedDescriptors, find_in_job, has_open};
+use super::Port;
+use super::opening::Link;
 use crate::decide::rules::BY_LOCK;
 use crate::hold::presented::VARIABLES;
 use crate::hold::processes::{descendants, entries, inspect};
@@ -113,15 +116,19 @@ pub(super) fn is_open(peer: SocketAddr, port: u16) -> bool {
     find(peer, port).is_ok_and(|socket| socket.is_some())
 }
 
-/// The file of the client's program, if the client is a process of the job.
-pub(super) fn program(peer: SocketAddr, port: u16) -> Option<fs::File> {
-    let id = process_of_job(peer, port)?;
+/// The client's process, if it is one of the job. The search may be long, so another thread does it.
+pub(super) async fn process_of(client: &Link, port: &Port) -> Option<i32> {
+    let (peer, port) = (client.stream.peer_address()?, port.id.number);
+    spawn_blocking(move || process_of_job(peer, port)).await.ok()?
+}
+
+/// The file of a process's program.
+pub(super) fn program(id: i32) -> Option<fs::File> {
     inspect(id, || fs::File::open(format!("/proc/{id}/exe"))).ok()
 }
 
-/// The client's program and libraries with one of these words in their paths, if the client is a process of the job.
-pub(super) fn mapped_code(peer: SocketAddr, port: u16, words: &[&str]) -> Option<Vec<fs::File>> {
-    let id = process_of_job(peer, port)?;
+/// A process's program and libraries with one of these words in their paths.
+pub(super) fn mapped_code(id: i32, words: &[&str]) -> Option<Vec<fs::File>> {
     let maps = inspect(id, || fs::read(format!("/proc/{id}/maps"))).ok()?;
     let maps = String::from_utf8_lossy(&maps);
     let code = maps.lines().filter(|line| line.contains(" r-xp "));

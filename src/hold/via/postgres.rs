@@ -2,6 +2,7 @@
 //! answers. A session that is older than the command's term gets the token by a `SET`.
 
 mod batches;
+mod encryption;
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -12,16 +13,19 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use self::batches::Batches;
+use self::encryption::{Negotiated, hide_channel_binding, negotiate, refusal_of_binding};
+use super::fallback::TlsTry;
 use super::one_way::{Broken, OneWay, START_BYTES};
-use super::opening::{HOST_MAX, Link, NotOpened, client_left};
+use super::opening::{HOST_MAX, Link, NotOpened, client_left, close};
 use super::relay::{Dialect, relay};
 use super::session::Session;
-use super::{Port, lib_pq, login, sql};
+use super::{Port, login, sql};
 use crate::endpoint::Place;
 use crate::endpoint::tls::Mode;
 use crate::hold::presented::Presented;
 use crate::hold::verdict::{Effect, Event, Failure, Outcome, Request, Target};
 use crate::report::{Refusal, RefusalKind};
+use crate::wire::Malformed;
 use crate::wire::postgres::{
     FirstPacket, HEADER, SSL_REQUEST, Startup, fatal, first_packet_len, header, message,
 };
@@ -39,26 +43,54 @@ struct Postgres {
     awaits_ready: AtomicBool,
 }
 
+/// A connection whose first packet the gate has got.
+struct Opened {
+    gate: Link,
+    dialect: Postgres,
+    /// The client has been asked for its first message of SASL.
+    uses_sasl: bool,
+}
+
 /// A query of `hold` itself has this, and learns by it whether it has succeeded.
 type Own = Option<oneshot::Sender<bool>>;
 
 pub(super) async fn serve(client: Link, port: &Port) {
-    let Ok(mut client) = lib_pq::offer_tls(client, port).await else {
+    let Some(Negotiated { mut client, tls }) = negotiate(client, port).await else {
         return;
     };
     let session = Session::open(port, client.stream.peer_address());
     session.expect(Request::new("the login".into(), false), None);
-    match open(&mut client, &session).await {
-        Ok((gate, dialect)) => relay(&dialect, &session, client, gate).await,
+    let mut opened = match open(&mut client, &session).await {
+        Ok(opened) => opened,
         Err(why) => {
             match why.failure(port) {
                 Some(failure) => _ = session.finish(Outcome::Failed(failure)),
                 None => session.report(Event::ClientEnded),
             }
             session.close(None);
-            client.refuse(why, port, fatal).await;
+            return client.refuse(why, port, fatal).await;
         }
+    };
+    if let Some(tls) = tls.filter(|_| opened.uses_sasl)
+        && let Some(error) = refusal_of_binding(&mut client, &mut opened.gate).await
+    {
+        drop(opened);
+        return end_tls_try(tls, client, &error, &session).await;
     }
+    relay(&opened.dialect, &session, client, opened.gate).await;
+}
+
+/// The error counts only if the client doesn't try again without TLS.
+async fn end_tls_try(tls: TlsTry<'_>, mut client: Link, error: &[u8], session: &Session<'_, Own>) {
+    session.note_command();
+    let _client_has_left = client.send(error).await;
+    close(client.stream).await;
+    let outcome = match refusal(&error[HEADER..]) {
+        Some(refusal) if !tls.falls_back().await => Outcome::Refused(session.port.refused(refusal, true)),
+        _ => Outcome::NoSession,
+    };
+    session.finish(outcome);
+    session.close(None);
 }
 
 impl Dialect for Postgres {
@@ -256,63 +288,72 @@ fn refusal(fields: &[u8]) -> Option<Refusal> {
 }
 
 /// Connects to the gate, and sends the client's startup packet or its cancel request.
-async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<(Link, Postgres), NotOpened> {
-    let port = session.port;
-    let (last, others) = port.gate.places.split_last().expect("a URL has a host");
-    loop {
-        let len = first_packet_len(client.peek(4).await.map_err(client_left)?)?;
-        let packet = client.take(len).await.map_err(client_left)?;
-        match FirstPacket::parse(&packet)? {
-            FirstPacket::Gss => client.send(b"N").await.map_err(client_left)?,
-            FirstPacket::Ssl => {
-                client.send(b"N").await.map_err(client_left)?;
-                if client.peek(1).await.is_err() {
-                    port.warn_of_tls("a client has asked for TLS, and has left");
-                }
-            }
-            FirstPacket::Cancel => {
-                // Only the gate with this session knows the key. Each one closes the connection.
-                for place in others {
-                    let cancel = async { connect(place, &packet).await?.take(1).await };
-                    let _closed = timeout(HOST_MAX, cancel).await;
-                }
-                return match connect(last, &packet).await {
-                    Err(_) if !others.is_empty() => Err(NotOpened::ClientLeft),
-                    gate => Ok((gate?, Postgres::default())),
-                };
-            }
-            FirstPacket::Startup(mut startup) => {
-                let database = Target::named(startup.database());
-                session.report(Event::LogsIn {
-                    database: database.clone(),
-                    effect: effect_of_login(&startup),
-                });
-                let presented = port.term.settle().await?;
-                // Gates before version 0.3 refuse a login with other names that begin with `fencegate.`.
-                let changes = login::changes((port, presented), TOKEN, "fencing.", &startup.settings());
-                for name in &changes.removed {
-                    startup.remove(name);
-                }
-                for (name, value) in &changes.added {
-                    startup.set(name, value);
-                }
-                let is_psql = startup
-                    .settings()
-                    .contains(&(b"application_name".into(), b"psql".into()));
-                let startup = startup.to_bytes();
-                let attempt = || first_that_serves(others, last, &startup);
-                let mut gate = port.reach(|| client.has_left(), attempt).await?;
-                hide_channel_binding(client, &mut gate).await?;
-                let dialect = Postgres {
-                    has_token: presented.is_some(),
-                    is_psql,
-                    database: Some(database),
-                    ..Postgres::default()
-                };
-                return Ok((gate, dialect));
-            }
-        }
+async fn open(client: &mut Link, session: &Session<'_, Own>) -> Result<Opened, NotOpened> {
+    let len = first_packet_len(client.peek(4).await.map_err(client_left)?)?;
+    let packet = client.take(len).await.map_err(client_left)?;
+    match FirstPacket::parse(&packet)? {
+        FirstPacket::Gss | FirstPacket::Ssl => Err(Malformed("the connection has TLS already").into()),
+        FirstPacket::Cancel => Ok(Opened {
+            gate: cancel(&packet, session.port).await?,
+            dialect: Postgres::default(),
+            uses_sasl: false,
+        }),
+        FirstPacket::Startup(startup) => log_in(startup, client, session).await,
     }
+}
+
+/// Only the gate with this session knows the key. Each one closes the connection.
+async fn cancel(packet: &[u8], port: &Port) -> Result<Link, NotOpened> {
+    let (last, others) = port.gate.places.split_last().expect("a URL has a host");
+    for place in others {
+        let cancel = async { connect(place, packet).await?.take(1).await };
+        let _closed = timeout(HOST_MAX, cancel).await;
+    }
+    match connect(last, packet).await {
+        Err(_) if !others.is_empty() => Err(NotOpened::ClientLeft),
+        gate => Ok(gate?),
+    }
+}
+
+async fn log_in(
+    mut startup: Startup,
+    client: &mut Link,
+    session: &Session<'_, Own>,
+) -> Result<Opened, NotOpened> {
+    let port = session.port;
+    let database = Target::named(startup.database());
+    session.report(Event::LogsIn {
+        database: database.clone(),
+        effect: effect_of_login(&startup),
+    });
+    let presented = port.term.settle().await?;
+    // Gates before version 0.3 refuse a login with other names that begin with `fencegate.`.
+    let changes = login::changes((port, presented), TOKEN, "fencing.", &startup.settings());
+    for name in &changes.removed {
+        startup.remove(name);
+    }
+    for (name, value) in &changes.added {
+        startup.set(name, value);
+    }
+    let is_psql = startup
+        .settings()
+        .contains(&(b"application_name".into(), b"psql".into()));
+    let startup = startup.to_bytes();
+    let (last, others) = port.gate.places.split_last().expect("a URL has a host");
+    let attempt = || first_that_serves(others, last, &startup);
+    let mut gate = port.reach(|| client.has_left(), attempt).await?;
+    let uses_sasl = hide_channel_binding(client, &mut gate).await?;
+    let dialect = Postgres {
+        has_token: presented.is_some(),
+        is_psql,
+        database: Some(database),
+        ..Postgres::default()
+    };
+    Ok(Opened {
+        gate,
+        dialect,
+        uses_sasl,
+    })
 }
 
 fn effect_of_login(startup: &Startup) -> Effect {
@@ -363,26 +404,5 @@ async fn connect(place: &Place, first_packet: &[u8]) -> io::Result<Link> {
     Ok(gate)
 }
 
-/// Forwards the gate's messages up to its first request for a password. A client without TLS would give up if
-/// that request offered channel binding.
-async fn hide_channel_binding(client: &mut Link, gate: &mut Link) -> Result<(), NotOpened> {
-    // A message about the protocol's version or a notice may come first.
-    while let Ok(Some((kind @ (b'v' | b'N' | b'R'), len))) = header(gate.peek(HEADER).await?) {
-        let mut bytes = gate.take(len).await?;
-        if let (b'R', Some(offered)) = (kind, bytes[HEADER..].strip_prefix(SASL)) {
-            let mechanisms = offered.split_inclusive(|byte| *byte == 0);
-            let kept: Vec<_> = mechanisms.filter(|name| !name.ends_with(b"-PLUS\0")).collect();
-            bytes = message(b'R', &[SASL, &kept.concat()].concat());
-        }
-        client.send(&bytes).await.map_err(client_left)?;
-        if kind == b'R' {
-            break;
-        }
-    }
-    Ok(())
-}
-
 const NEXT_STATEMENT_MAX: Duration = Duration::from_secs(2);
 const TOKEN: &str = "fencegate.token";
-/// The start of an Authentication message that lists SASL mechanisms.
-const SASL: &[u8] = &[0, 0, 0, 10];

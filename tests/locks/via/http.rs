@@ -249,3 +249,14 @@ fn a_reset_counts_unless_the_write_is_repeated_with_a_stub_gate() {
         "broke a connection",
     );
 }
+
+#[test]
+fn a_client_of_http_that_tries_tls_first_gets_no_warning() {
+    let (_stub, gate) = start_with(Setup::default());
+    let url = format!("http://127.0.0.1:{}", gate.port);
+    let put = "-s -o /dev/null -d x";
+    let in_one = format!("curl {put} https${{V#http}}/orders/1 --next {put} $V/orders/1");
+    assert_eq!(run(&mut hold(34, &url, &in_one)), (0, String::new()));
+    let in_two = in_one.replace("--next", "; curl");
+    assert_ends(run(&mut hold(34, &url, &in_two)), 0, "a client begins with TLS");
+}

@@ -3,9 +3,9 @@
 
 mod absence;
 mod bytes;
+mod go_drivers;
 mod http;
 mod jobs;
-mod lib_pq;
 mod lock_names;
 mod redis;
 mod urls;
@@ -18,9 +18,14 @@ use crate::harness::programs::with_clients;
 
 /// `hold` with this token, with `$V` for the gate, and with a shell script as its job.
 fn hold(token: u64, url: &str, script: &str) -> Command {
+    hold_with(&[], token, url, script)
+}
+
+fn hold_with(options: &[&str], token: u64, url: &str, script: &str) -> Command {
     let mut command = Command::new(program());
     command
         .args(["hold", "--ttl", "10m", "--lock", &format!("exec:echo {token}")])
+        .args(options)
         .args([
             "--via",
             &format!("V={url}"),

@@ -30,7 +30,10 @@ impl TlsOffer {
             TlsOffer::NotWhenCaught
         } else if !is_way_safe {
             TlsOffer::NotOnUnsafeWay
-        } else if !Driver::MariadbProgram.is_in(client, port).await {
+        } else if !Driver::MariadbProgram
+            .is_in(peer::process_of(client, port).await)
+            .await
+        {
             TlsOffer::NotForThisDriver
         } else if names_authority(client, port) {
             TlsOffer::NotWithOwnAuthority

@@ -1,0 +1,85 @@
+//! Tells a client that insists on TLS from one that only prefers it. pgx, for one, closes its connection if TLS doesn't
+//! work, and connects again without it. That first try is no failure.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::opening::Link;
+use super::{Port, peer};
+
+/// The connections of one port that have asked for TLS, and whose clients may still come again.
+#[derive(Default)]
+pub(super) struct Fallbacks {
+    awaited: Mutex<Vec<(Client, oneshot::Sender<()>)>>,
+    /// The last client that has come again.
+    known: Mutex<Option<Client>>,
+}
+
+/// A connection that has asked for TLS. Drop this if the connection goes on.
+pub(super) struct TlsTry<'p> {
+    port: &'p Port,
+    client: Client,
+    has_come_again: oneshot::Receiver<()>,
+}
+
+/// The process. All clients whose process `hold` can't find count as one.
+type Client = Option<i32>;
+
+impl<'p> TlsTry<'p> {
+    /// Call this before the client gets an answer.
+    pub(super) async fn begin(link: &Link, port: &'p Port) -> TlsTry<'p> {
+        let client = peer::process_of(link, port).await;
+        let (tell, has_come_again) = oneshot::channel();
+        let mut awaited = port.fallbacks.awaited.lock();
+        awaited.retain(|(_, tell)| !tell.is_closed());
+        awaited.push((client, tell));
+        TlsTry {
+            port,
+            client,
+            has_come_again,
+        }
+    }
+
+    pub(super) fn process(&self) -> Option<i32> {
+        self.client
+    }
+
+    /// The try has failed, and the client knows it. Waits whether the same process connects without TLS.
+    pub(super) async fn falls_back(self) -> bool {
+        let mut finishing = self.port.nodes.finishing.clone();
+        tokio::select! {
+            biased;
+            _ = self.has_come_again => true,
+            // A program can end while its pool is between the two tries.
+            _ = finishing.wait_for(|finishing| *finishing) => *self.port.fallbacks.known.lock() == Some(self.client),
+            () = sleep(FALLBACK_WITHIN) => false,
+        }
+    }
+
+    /// The same, with a warning if it doesn't.
+    pub(super) async fn warn_unless_it_falls_back(self, seen: &str) {
+        let port = self.port;
+        if !self.falls_back().await {
+            port.warn_of_tls(seen);
+        }
+    }
+}
+
+/// A client has begun a connection, and has not asked for TLS.
+pub(super) async fn note_plain(link: &Link, port: &Port) {
+    let Fallbacks { awaited, known } = &port.fallbacks;
+    if awaited.lock().iter().all(|(_, tell)| tell.is_closed()) {
+        return;
+    }
+    let client = peer::process_of(link, port).await;
+    for (_, tell) in awaited.lock().extract_if(.., |(other, _)| *other == client) {
+        if tell.send(()).is_ok() {
+            *known.lock() = Some(client);
+        }
+    }
+}
+
+const FALLBACK_WITHIN: Duration = Duration::from_secs(5);

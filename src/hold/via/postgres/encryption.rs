@@ -1,0 +1,113 @@
+//! Answers a client's requests for encryption. Only a program with Go's lib/pq gets TLS: by default that driver insists
+//! on it, and checks no certificate.
+//!
+//! With TLS, other clients would tell the server that they could bind their login to it, and a server that has TLS itself
+//! takes that for an attack. Nor can the job's URL turn TLS off: scripts append their own query. And `PGSSLMODE` would
+//! turn it off for the job's other servers too.
+
+use std::io;
+
+use crate::hold::via::driver::Driver;
+use crate::hold::via::fallback::{TlsTry, note_plain};
+use crate::hold::via::opening::{Link, NotOpened, client_left};
+use crate::hold::via::{Port, local_tls};
+use crate::wire::postgres::{FirstPacket, HEADER, header, message};
+
+/// A client that is about to send its first packet.
+pub(super) struct Negotiated<'p> {
+    pub(super) client: Link,
+    /// Only if it has got TLS.
+    pub(super) tls: Option<TlsTry<'p>>,
+}
+
+/// `None` if the client has left.
+pub(super) async fn negotiate(mut client: Link, port: &Port) -> Option<Negotiated<'_>> {
+    let mut has_asked = false;
+    while let Some(request) = take_request(&mut client).await {
+        if request == FirstPacket::Gss || std::mem::replace(&mut has_asked, true) {
+            client.send(b"N").await.ok()?;
+            continue;
+        }
+        let tls = TlsTry::begin(&client, port).await;
+        // A caught client believes that its TLS reaches the store.
+        let failure = if !port.is_caught() && Driver::LibPq.is_in(tls.process()).await {
+            client.send(b"S").await.ok()?;
+            if local_tls::accept(&mut client).await.is_ok() {
+                let tls = Some(tls);
+                return Some(Negotiated { client, tls });
+            }
+            "a client wants a certificate that it can check"
+        } else {
+            client.send(b"N").await.ok()?;
+            if client.peek(1).await.is_ok() {
+                continue;
+            }
+            "a client has asked for TLS, and has left"
+        };
+        drop(client);
+        tls.warn_unless_it_falls_back(failure).await;
+        return None;
+    }
+    if !has_asked {
+        note_plain(&client, port).await;
+    }
+    Some(Negotiated { client, tls: None })
+}
+
+/// Any other packet stays in the inbox.
+async fn take_request(client: &mut Link) -> Option<FirstPacket> {
+    // The length is compared first, because a shorter packet would never give 8 bytes.
+    if client.peek(4).await.ok()? != 8_u32.to_be_bytes() {
+        return None;
+    }
+    let request = FirstPacket::parse(client.peek(8).await.ok()?).ok()?;
+    client.take(8).await.ok().map(|_| request)
+}
+
+/// Forwards the gate's messages up to its first request for a password. A client without TLS would give up if
+/// that request offered channel binding. Returns whether it is a request for SASL.
+pub(super) async fn hide_channel_binding(client: &mut Link, gate: &mut Link) -> Result<bool, NotOpened> {
+    // A message about the protocol's version or a notice may come first.
+    while let Ok(Some((kind @ (b'v' | b'N' | b'R'), len))) = header(gate.peek(HEADER).await?) {
+        let mut bytes = gate.take(len).await?;
+        let mut is_sasl = false;
+        if let (b'R', Some(offered)) = (kind, bytes[HEADER..].strip_prefix(SASL)) {
+            let mechanisms = offered.split_inclusive(|byte| *byte == 0);
+            let kept: Vec<_> = mechanisms.filter(|name| !name.ends_with(b"-PLUS\0")).collect();
+            bytes = message(b'R', &[SASL, &kept.concat()].concat());
+            is_sasl = true;
+        }
+        client.send(&bytes).await.map_err(client_left)?;
+        if kind == b'R' {
+            return Ok(is_sasl);
+        }
+    }
+    Ok(false)
+}
+
+/// A program with lib/pq may connect with another driver, which then says that it could bind its login to the TLS.
+/// Forwards such a first message of SASL, and returns the error that it gets. All other messages stay in their inboxes.
+pub(super) async fn refusal_of_binding(client: &mut Link, gate: &mut Link) -> Option<Vec<u8>> {
+    let first = peek_message(client, b'p').await.ok()??;
+    let (_mechanism, rest) = first[HEADER..].split_at(memchr::memchr(0, &first[HEADER..])?);
+    // The flag comes after the zero and a length.
+    if rest.get(5) != Some(&b'y') {
+        return None;
+    }
+    let len = first.len();
+    let first = client.take(len).await.ok()?;
+    gate.send(&first).await.ok()?;
+    let len = peek_message(gate, b'E').await.ok()??.len();
+    gate.take(len).await.ok()
+}
+
+/// `None` if the next message is of another kind.
+async fn peek_message(link: &mut Link, kind: u8) -> io::Result<Option<&[u8]>> {
+    match header(link.peek(HEADER).await?) {
+        Ok(Some((found, len))) if found == kind => link.peek(len).await.map(Some),
+        _ => Ok(None),
+    }
+}
+
+/// The start of an Authentication message that lists SASL mechanisms.
+const SASL: &[u8] = &[0, 0, 0, 10];

@@ -1,5 +1,0 @@
-module job
-
-go 1.21
-
-require github.com/lib/pq v1.10.9
