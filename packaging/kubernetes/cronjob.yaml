@@ -43,6 +43,8 @@ spec:
                 - --lock=kubernetes:///nightly
                 # The job outlasts 25 s without the API server. After a crash, the next run waits for this time.
                 - --ttl=60s
+                # A job that hangs would keep all later runs out. Choose well above your longest run.
+                - --at-most=1h
                 - --via=STORE=http://fencegate:8080
                 - --
               # Your own command. It finds the store at $STORE.

@@ -65,6 +65,8 @@ spec:
             - --follow=kubernetes:///worker
             # controller-runtime calls itself HOSTNAME_UUID. The pattern must match no other pod.
             - --identity=$(POD_NAME)_*
+            # The service alone gets TERM, and stops its own processes. A start script must `exec` it.
+            - --signals=command
             - --via=STORE=http://fencegate:8080
             - --
           # Your own command. It finds the store at $STORE.

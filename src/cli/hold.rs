@@ -9,13 +9,13 @@ use clap::parser::ValueSource;
 use clap::{ArgMatches, Command, Error};
 
 use crate::config::some_duration;
-use crate::hold::{self, DEFAULT_HEADER, Options, Wanted};
+use crate::hold::{self, DEFAULT_HEADER, Options, Receivers, Wanted};
 
 /// The arguments of `fencegate hold`.
 #[derive(clap::Args)]
 #[command(
     after_help = "Exit codes: the command's own, or 128 plus the signal's number if a signal ended it; 75 another process has \
-    the lock; 76 the lock was lost, the term has ended, the gate refused a claim or a write, --direct refused a connection, or the command was unprotected or has lost a write under --strict; 125 hold itself failed; 126 the command can't be run; 127 the command \
+    the lock; 76 the lock was lost, the term has ended, the gate refused a claim or a write, --direct refused a connection, or the command was unprotected or has lost a write under --strict; 124 --at-most has ended the command; 125 hold itself failed; 126 the command can't be run; 127 the command \
     doesn't exist."
 )]
 pub(super) struct Arguments {
@@ -24,6 +24,14 @@ pub(super) struct Arguments {
     /// Don't warn that there is no --via or --catch: the command sends its token by itself, or needs none.
     #[arg(long, conflicts_with_all = ["strict", "exact", "via", "catch", "direct"])]
     no_via: bool,
+    /// End the job if it still runs this long after its start: with TERM, and with KILL after --grace. hold then
+    /// releases the lock, and exits with 124.
+    #[arg(long, value_name = "DURATION", value_parser = some_duration)]
+    at_most: Option<Duration>,
+    /// Who gets a signal that is sent to hold: all processes of the job, or the command alone. A worker or a server
+    /// that manages its own processes needs `command`.
+    #[arg(long, value_name = "WHO", value_enum, default_value = "all")]
+    signals: Receivers,
     /// The command and its arguments.
     #[arg(required = true, last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
@@ -81,7 +89,7 @@ pub(super) struct Common {
     /// How long the lock lasts after its holder has failed. For a slow exec: command, the default grows up to 60s.
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = some_duration)]
     ttl: Duration,
-    /// After a lost lock or term, how long the command may take to end before it is killed; a third of the ttl
+    /// After a lost lock or term, or after --at-most, how long the command may take to end before it is killed; a third of the ttl
     /// if left out, and 5s with --follow.
     #[arg(long, value_name = "DURATION", value_parser = some_duration)]
     grace: Option<Duration>,
@@ -196,6 +204,8 @@ impl clap::Args for Locks {
 pub(super) fn run(arguments: Arguments) -> ExitCode {
     hold::run(&Options {
         no_via: arguments.no_via,
+        at_most: arguments.at_most,
+        receivers: arguments.signals,
         ..arguments.common.with_command(arguments.command)
     })
 }
@@ -210,6 +220,8 @@ impl Common {
             once: self.once,
             wait: self.wait,
             at_least: self.at_least,
+            at_most: None,
+            receivers: Receivers::All,
             ttl: self.ttl,
             command_ttl_max: match self.locks.has_default_ttl {
                 true => Duration::from_secs(60),

@@ -41,7 +41,7 @@ async fn run(
     let options = plan.options;
     let mut ports = open_ports(plan, term)?;
     let mut job = None;
-    let grace = options.grace.unwrap_or(GRACE);
+    let grace = plan.grace();
     let why = tokio::select! {
         biased;
         outcome = run_command(plan, term, &mut ports, signals, &mut job) => {
@@ -60,10 +60,11 @@ async fn run(
     if job.was_told_to_stop() {
         // It gives up its term on its way out. A second TERM would cut its clean-up short.
         if let Ok(code) = timeout(grace, job.ended()).await {
-            return judge(Ok(code), &ports, plan).await;
+            return judge(job.outcome(code), &ports, plan).await;
         }
         say!("the command is killed, because it has not ended within --grace, and {why}");
         job.end(Duration::ZERO).await;
+        job.outcome(LOST)?;
     } else {
         say!("the command is ended, so that it can start anew: {why}");
         job.end(grace).await;
@@ -155,6 +156,3 @@ async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String
         }
     }
 }
-
-/// As under a lock with the usual ttl.
-const GRACE: Duration = Duration::from_secs(5);

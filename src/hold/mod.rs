@@ -16,7 +16,6 @@ mod following;
 mod job;
 mod judging;
 mod keeping;
-mod kill_on_exit;
 mod last_line;
 mod presented;
 mod printable;
@@ -78,6 +77,9 @@ pub(crate) struct Options {
     pub(crate) once: bool,
     pub(crate) wait: Option<Duration>,
     pub(crate) at_least: Option<Duration>,
+    pub(crate) at_most: Option<Duration>,
+    /// `--signals`
+    pub(crate) receivers: Receivers,
     pub(crate) ttl: Duration,
     /// What the ttl of an `exec:` grows to if its command is slow.
     pub(crate) command_ttl_max: Duration,
@@ -91,6 +93,13 @@ pub(crate) struct Options {
     pub(crate) exact: bool,
     pub(crate) no_via: bool,
     pub(crate) command: Vec<OsString>,
+}
+
+/// Who gets the signals that `hold` passes on.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Receivers {
+    All,
+    Command,
 }
 
 /// Why the command was not run, or not to its end.
@@ -129,11 +138,19 @@ struct Plan<'a> {
 /// Runs a command under a lock.
 pub(crate) fn run(options: &Options) -> ExitCode {
     say::begin(&options.locks);
+    let mut was_group_interrupted = false;
     // The runtime has only this thread. The kernel kills the command when this thread ends, because the
     // thread has started it.
     let code = match task::runtime() {
         Ok(runtime) => runtime.block_on(async {
-            hold(options).await.unwrap_or_else(|stop| {
+            let holding = async {
+                let mut signals = Signals::new()
+                    .map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
+                let outcome = hold(options, &mut signals).await;
+                was_group_interrupted = signals.was_group_interrupted();
+                outcome
+            };
+            holding.await.unwrap_or_else(|stop| {
                 say!("{}", last_line(&stop, options));
                 stop.exit_code
             })
@@ -144,16 +161,14 @@ pub(crate) fn run(options: &Options) -> ExitCode {
         }
     };
     say::finish();
-    if code == exit_code_of(libc::SIGINT) && job::is_in_foreground() {
+    if code == exit_code_of(libc::SIGINT) && was_group_interrupted {
         // After Ctrl-C, a shell ends its script only if SIGINT has ended this process too.
         signals::obey(libc::SIGINT, || {});
     }
     ExitCode::from(code)
 }
 
-async fn hold(options: &Options) -> Result<u8, Stop> {
-    let mut signals =
-        Signals::new().map_err(|error| Stop::failed(format!("signals can't be received: {error}")))?;
+async fn hold(options: &Options, signals: &mut Signals) -> Result<u8, Stop> {
     let mut plan = Plan::new(options)?;
     if !plan.catches.is_empty() {
         plan.catcher = Some(Catcher::new(&plan.catches, plan.direct.as_ref())?);
@@ -167,9 +182,9 @@ async fn hold(options: &Options) -> Result<u8, Stop> {
         signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
     }
     let code = match &options.identity {
-        Some(pattern) => following::follow(pattern, &plan, &mut signals).await,
+        Some(pattern) => following::follow(pattern, &plan, signals).await,
         None => {
-            under_locks(&plan, &mut signals, async |renewals, held, signals| {
+            under_locks(&plan, signals, async |renewals, held, signals| {
                 run_under_locks(renewals, held, &plan, signals).await
             })
             .await
@@ -310,6 +325,12 @@ impl Plan<'_> {
         })
     }
 
+    /// The time between TERM and KILL.
+    fn grace(&self) -> Duration {
+        // An election has the default ttl, and so its default grace.
+        self.options.grace.unwrap_or(self.lease.grace())
+    }
+
     fn strictness(&self) -> Strictness {
         match (self.options.strict, self.options.exact) {
             (false, _) => Strictness::Lenient,
@@ -385,6 +406,8 @@ const RESERVED: [&str; 7] = [
 const BUSY: u8 = 75;
 /// The lock was lost.
 const LOST: u8 = 76;
+/// The job was ended because of `--at-most`. `timeout` has the same code.
+const TIMED_OUT: u8 = 124;
 /// `hold` itself failed, or its arguments are wrong.
 pub(crate) const FAILED: u8 = 125;
 const RETRY: Duration = Duration::from_secs(1);

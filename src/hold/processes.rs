@@ -1,10 +1,12 @@
-//! The processes that this process has started, directly or not, as the kernel lists them in `/proc`.
+//! The processes of the job and its daemons, as the kernel lists them in `/proc`.
 
 use std::collections::HashSet;
 use std::fs::{self, DirEntry, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::LazyLock;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
 
 use super::system_calls::is_fatal;
 
@@ -18,7 +20,41 @@ pub(super) struct Process {
     pub(super) is_stopped: bool,
 }
 
-/// All processes below this one that still run, each after its parent.
+/// Signals, as `/proc` shows them: bit 0 stands for signal 1.
+#[derive(Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct SignalSet(u64);
+
+/// The process that the job is below, or 0 for this one.
+static REAPER: AtomicU32 = AtomicU32::new(0);
+/// A child that `hold` has started for itself, or 0.
+static LEFT_OUT: AtomicU32 = AtomicU32::new(0);
+
+/// From now on, only the processes below this reaper are listed. `None` stands for this process.
+pub(super) fn look_below(reaper: Option<u32>) {
+    REAPER.store(reaper.unwrap_or(0), Relaxed);
+}
+
+/// From now on, no list has this child.
+pub(super) fn leave_out(child: Option<u32>) {
+    LEFT_OUT.store(child.unwrap_or(0), Relaxed);
+}
+
+/// The children of the process that the job is below, also zombies.
+pub(super) fn top_level() -> Vec<u32> {
+    match REAPER.load(Relaxed) {
+        0 => own_children(),
+        reaper => children(reaper),
+    }
+}
+
+/// The children of this process, also zombies.
+pub(super) fn own_children() -> Vec<u32> {
+    let mut all = children(std::process::id());
+    all.retain(|id| *id != LEFT_OUT.load(Relaxed));
+    all
+}
+
+/// All processes that still run, each after its parent.
 pub(super) fn descendants() -> Vec<Process> {
     descendants_through(|_| true)
 }
@@ -38,13 +74,9 @@ fn descendants_through(is_open: impl Fn(u32) -> bool) -> Vec<Process> {
     let mut ids = Vec::new();
     let mut seen = HashSet::new();
     let mut at = 0;
-    // A process whose parent ends during the first round has moved below this one.
+    // A process whose parent ends during the first round has moved to the top.
     for _ in 0..2 {
-        ids.extend(
-            children(std::process::id())
-                .into_iter()
-                .filter(|id| seen.insert(*id)),
-        );
+        ids.extend(top_level().into_iter().filter(|id| seen.insert(*id)));
         while let Some(&id) = ids.get(at) {
             if is_open(id) {
                 ids.extend(children(id).into_iter().filter(|id| seen.insert(*id)));
@@ -62,8 +94,51 @@ pub(super) fn find(id: i32) -> Option<Process> {
     parse(&String::from_utf8_lossy(&stat))
 }
 
+/// The signals that wait for a process, because it blocks them.
+pub(super) fn pending(id: i32) -> SignalSet {
+    SignalSet::read(id, "ShdPnd:").unwrap_or_default()
+}
+
+/// Whether a process has a handler for this signal.
+pub(super) fn catches(id: i32, signal: i32) -> bool {
+    SignalSet::read(id, "SigCgt:").is_some_and(|mut caught| caught.remove(signal))
+}
+
+impl SignalSet {
+    fn read(id: i32, field: &str) -> Option<SignalSet> {
+        let status = fs::read(format!("/proc/{id}/status")).ok()?;
+        let status = String::from_utf8_lossy(&status);
+        let digits = status.lines().find_map(|line| line.strip_prefix(field))?;
+        u64::from_str_radix(digits.trim(), 16).ok().map(SignalSet)
+    }
+
+    pub(super) fn add(&mut self, more: SignalSet) {
+        self.0 |= more.0;
+    }
+
+    /// Returns whether the set had the signal.
+    pub(super) fn remove(&mut self, signal: i32) -> bool {
+        let bit = 1 << (signal - 1);
+        let had = self.0 & bit != 0;
+        self.0 &= !bit;
+        had
+    }
+}
+
+/// In a container, a group or session whose leader is outside has the id 0. rustix's ids can't be 0, so all
+/// questions for groups and sessions use libc.
+pub(super) fn own_group() -> i32 {
+    // SAFETY: no memory is involved.
+    unsafe { libc::getpgrp() }
+}
+
+pub(super) fn own_session() -> i32 {
+    // SAFETY: no memory is involved.
+    unsafe { libc::getsid(0) }
+}
+
 /// The children of a process, also zombies.
-pub(super) fn children(id: u32) -> Vec<u32> {
+fn children(id: u32) -> Vec<u32> {
     let lists: Vec<String> = entries(&format!("/proc/{id}/task"))
         .filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok())
         .collect();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::job::{Job, Rest};
+use super::job::{Job, Rest, TimeLimit};
 use super::judging::judge;
 use super::keeping::Renewals;
 use super::presented::{Held, Presented};
@@ -14,7 +14,7 @@ use super::say::say;
 use super::signals::{Signal, Signals};
 use super::term::Term;
 use super::via::Ports;
-use super::{LOST, Plan, Stop, proxies, strict};
+use super::{LOST, Plan, Stop, TIMED_OUT, proxies, strict};
 use crate::base::clock::boot_now;
 
 /// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
@@ -45,7 +45,8 @@ async fn run_in_term(
         lost = renewals.loss() => lost,
         outcome = run_command(plan, term, &mut ports, signals, &mut job) => {
             ports.close().await;
-            let has_run = outcome.is_ok() && !job.as_ref().is_some_and(Job::was_asked_to_end);
+            let has_ended = outcome.as_ref().err().is_none_or(|stop| stop.exit_code == TIMED_OUT);
+            let has_run = has_ended && !job.as_ref().is_some_and(Job::was_asked_to_end);
             let keeping = async {
                 if let Some(at_least) = plan.options.at_least.filter(|_| has_run) {
                     renewals.keep_until(began.plus(at_least), signals).await;
@@ -114,8 +115,21 @@ pub(super) async fn run_command(
             None => command.spawn(),
         }
     };
-    let job = running.insert(Job::start(&plan.options.command, variables, spawn)?);
-    let rest = match plan.options.identity {
+    let options = plan.options;
+    let limit = options
+        .at_most
+        .map(|at_most| TimeLimit::new(at_most, plan.grace(), boot_now()));
+    let job = running.insert(Job::start(
+        &options.command,
+        variables,
+        options.receivers,
+        limit,
+        spawn,
+    )?);
+    if job.shares_group() {
+        signals.watch_group();
+    }
+    let rest = match options.identity {
         Some(_) => Rest::FailsToo,
         None => Rest::KeepsLock,
     };
@@ -131,7 +145,7 @@ pub(super) async fn run_command(
         );
     }
     tokio::select! {
-        () = ports.finish() => Ok(code),
+        () = ports.finish() => job.outcome(code),
         signal = signals.ending() => Err(Stop {
             keeps_lock: true,
             ..Stop::by_signal(signal, "before the gate had got all writes; the lock ends with its ttl")
@@ -140,7 +154,7 @@ pub(super) async fn run_command(
 }
 
 async fn pass_on(signal: Signal, job: &mut Job) {
-    if !signal.stops() {
+    if !job.is_stopped_by(signal) {
         return job.signal(signal);
     }
     job.pause(signal);

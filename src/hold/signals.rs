@@ -1,6 +1,9 @@
 //! The signals that would end or stop `hold`. None may do that directly: the job would run on, and nobody
 //! would renew its lock. So they are blocked, and read from a descriptor.
 
+pub(super) mod inherited;
+mod witness;
+
 use std::fs::File;
 use std::io::{self, Read};
 use std::mem::{offset_of, zeroed};
@@ -10,32 +13,37 @@ use std::time::{Duration, Instant};
 
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
+use tokio::time::sleep;
+
+use self::witness::Witness;
 
 /// Receives the signals.
 pub(super) struct Signals {
     file: AsyncFd<File>,
     /// The last request to end, and when it came.
     last: Option<(i32, Instant)>,
+    witness: Option<Witness>,
+    was_group_interrupted: bool,
 }
 
 /// A signal that has come.
 #[derive(Clone, Copy)]
 pub(super) struct Signal {
     pub(super) number: i32,
-    /// The terminal has sent it to the whole process group of `hold`.
-    pub(super) is_from_terminal: bool,
+    /// It went to the whole process group of `hold`. Without a terminal, `hold` needn't know that, and says false.
+    pub(super) has_reached_group: bool,
+    /// The caller of `hold` has chosen to ignore it. So it neither ends nor stops anything.
+    pub(super) is_ignored: bool,
 }
 
 impl Signals {
     /// Must be called while the process has one thread. Later threads inherit which signals are blocked.
     pub(super) fn new() -> io::Result<Signals> {
-        // `nohup` ignores HUP, also for the command. But a shell without job control ignores INT and QUIT for
-        // each process that it starts in the background.
-        let all = (1..=libc::SIGSYS).chain(libc::SIGRTMIN()..=libc::SIGRTMAX());
-        let wanted = all.filter(|number| !HARMLESS.contains(number));
-        let set = set_of(wanted.filter(|&number| ALWAYS.contains(&number) || !is_ignored(number)));
+        let set = set_of(all_numbers().filter(|number| !NOT_PASSED_ON.contains(number)));
         // SAFETY: the set lives through the calls, and nothing else owns the new descriptor.
         let file = unsafe {
+            // If the caller has ignored it, nobody could learn how a child process has ended.
+            libc::signal(libc::SIGCHLD, libc::SIG_DFL);
             libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, null_mut());
             match libc::signalfd(-1, &raw const set, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK) {
                 -1 => return Err(io::Error::last_os_error()),
@@ -44,13 +52,32 @@ impl Signals {
         };
         // SAFETY: the file owns its descriptor, and is never replaced.
         let file = unsafe { AsyncFd::register_with_interest(file, Interest::READABLE) }?;
-        Ok(Signals { file, last: None })
+        Ok(Signals {
+            file,
+            last: None,
+            witness: None,
+            was_group_interrupted: false,
+        })
+    }
+
+    /// From now on, [`Signal::has_reached_group`] is also known for signals that no key has sent.
+    pub(super) fn watch_group(&mut self) {
+        self.witness = Some(Witness::start());
+    }
+
+    /// Whether the caller of `hold` has got an INT too, as after Ctrl-C.
+    pub(super) fn was_group_interrupted(&self) -> bool {
+        self.was_group_interrupted
     }
 
     /// Waits for a signal.
     pub(super) async fn next(&mut self) -> Signal {
         loop {
-            let signal = self.read().await;
+            let Some(signal) = self.read().await else {
+                continue;
+            };
+            self.was_group_interrupted |=
+                signal.number == libc::SIGINT && signal.has_reached_group && !signal.is_ignored;
             // `timeout` sends its signal twice: to this process, and to its group.
             let is_echo =
                 |(number, at): (i32, Instant)| number == signal.number && at.elapsed() < ECHO_WITHIN;
@@ -61,22 +88,38 @@ impl Signals {
         }
     }
 
-    async fn read(&self) -> Signal {
+    /// `None` if no signal has come yet, or only the PIPE or XFSZ of a failed write of this process.
+    async fn read(&mut self) -> Option<Signal> {
         let mut info = [0; size_of::<libc::signalfd_siginfo>()];
         let reading = self
             .file
             .async_io(Interest::READABLE, |mut file| file.read(&mut info));
-        reading
-            .await
-            .expect("a signalfd can be read into a buffer of this size");
+        tokio::select! {
+            biased;
+            read = reading => read.expect("a signalfd can be read into a buffer of this size"),
+            () = sleep(STRAY_AFTER), if self.witness.is_some() => {
+                self.witness.as_mut()?.forget_strays();
+                return None;
+            }
+        };
         let field = |at: usize| i32::from_ne_bytes([info[at], info[at + 1], info[at + 2], info[at + 3]]);
         let number = field(offset_of!(libc::signalfd_siginfo, ssi_signo));
-        let is_from_kernel = field(offset_of!(libc::signalfd_siginfo, ssi_code)) == libc::SI_KERNEL;
-        let has_key = STOPS.contains(&number) || matches!(number, libc::SIGINT | libc::SIGQUIT);
-        Signal {
-            number,
-            is_from_terminal: is_from_kernel && has_key,
+        let sender = field(offset_of!(libc::signalfd_siginfo, ssi_pid));
+        if matches!(number, libc::SIGPIPE | libc::SIGXFSZ) && sender.cast_unsigned() == std::process::id() {
+            return None;
         }
+        let is_from_kernel = field(offset_of!(libc::signalfd_siginfo, ssi_code)) == libc::SI_KERNEL;
+        let is_of_terminal =
+            STOPS.contains(&number) || matches!(number, libc::SIGINT | libc::SIGQUIT | libc::SIGWINCH);
+        let is_witnessed = self
+            .witness
+            .as_mut()
+            .is_some_and(|witness| witness.has_got(number));
+        Some(Signal {
+            number,
+            has_reached_group: is_witnessed || is_from_kernel && is_of_terminal,
+            is_ignored: inherited::is_ignored(number),
+        })
     }
 
     /// While no job runs: waits for a signal that ends a process, and returns its number.
@@ -84,7 +127,8 @@ impl Signals {
         loop {
             match self.next().await {
                 signal if signal.stops() => obey(signal.number, || {}),
-                signal => return signal.number,
+                signal if signal.may_end() => return signal.number,
+                _ => {}
             }
         }
     }
@@ -95,18 +139,33 @@ impl Signal {
     pub(super) fn own(number: i32) -> Signal {
         Signal {
             number,
-            is_from_terminal: false,
+            has_reached_group: false,
+            is_ignored: false,
         }
     }
 
     /// Whether it stops a process until that gets CONT.
     pub(super) fn stops(self) -> bool {
-        STOPS.contains(&self.number)
+        self.is_one_of(&STOPS)
+    }
+
+    /// Whether it ends a process that has no handler.
+    pub(super) fn may_end(self) -> bool {
+        !self.is_ignored && !self.stops() && self.number != libc::SIGWINCH
     }
 
     /// Whether it is one of the usual requests to end.
     pub(super) fn asks_to_end(self) -> bool {
-        ALWAYS.contains(&self.number) || self.number == libc::SIGHUP
+        self.tells_to_stop() || self.is_one_of(&[libc::SIGQUIT, libc::SIGHUP])
+    }
+
+    /// Whether even a service takes it for a request to end.
+    pub(super) fn tells_to_stop(self) -> bool {
+        self.is_one_of(&[libc::SIGTERM, libc::SIGINT])
+    }
+
+    fn is_one_of(self, numbers: &[i32]) -> bool {
+        !self.is_ignored && numbers.contains(&self.number)
     }
 }
 
@@ -124,19 +183,14 @@ pub(super) fn obey(number: i32, prepare: impl FnOnce()) {
     }
 }
 
-/// Gives a new process the usual handling of signals. It may be called between fork and exec.
-pub(super) fn reset() {
-    // fencegate ignores XFSZ.
-    for number in ALWAYS.into_iter().chain([libc::SIGXFSZ]) {
-        // SAFETY: no memory is involved.
-        unsafe { libc::signal(number, libc::SIG_DFL) };
-    }
-    crate::locks::unblock_signals();
-}
-
 /// The exit code that shells give to a process that a signal has ended.
 pub(super) fn exit_code_of(signal: i32) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
+}
+
+/// The numbers between these two ranges belong to the C library.
+fn all_numbers() -> impl Iterator<Item = i32> {
+    (1..=libc::SIGSYS).chain(libc::SIGRTMIN()..=libc::SIGRTMAX())
 }
 
 fn set_of(numbers: impl IntoIterator<Item = i32>) -> libc::sigset_t {
@@ -150,18 +204,8 @@ fn set_of(numbers: impl IntoIterator<Item = i32>) -> libc::sigset_t {
     }
 }
 
-fn is_ignored(signal: i32) -> bool {
-    // SAFETY: all zeros is a valid `sigaction`, and the call only fills it.
-    unsafe {
-        let mut action: libc::sigaction = zeroed();
-        libc::sigaction(signal, std::ptr::null(), &raw mut action) == 0
-            && action.sa_sigaction == libc::SIG_IGN
-    }
-}
-
 const ECHO_WITHIN: Duration = Duration::from_millis(100);
-/// These are received even if they were ignored.
-const ALWAYS: [i32; 3] = [libc::SIGINT, libc::SIGTERM, libc::SIGQUIT];
+const STRAY_AFTER: Duration = Duration::from_millis(500);
 const STOPS: [i32; 3] = [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU];
-/// These neither end nor stop a process.
-const HARMLESS: [i32; 4] = [libc::SIGCHLD, libc::SIGCONT, libc::SIGURG, libc::SIGWINCH];
+/// These are about `hold` itself, and neither end nor stop it.
+const NOT_PASSED_ON: [i32; 3] = [libc::SIGCHLD, libc::SIGCONT, libc::SIGURG];

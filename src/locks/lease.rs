@@ -89,6 +89,10 @@ impl Lease {
         self.renewed(asked_at);
     }
 
+    pub(crate) fn grace(&self) -> Duration {
+        self.grace
+    }
+
     /// How long a renewal may take that begins now.
     pub(crate) fn patience(&self, now: Moment) -> Duration {
         let left = self.end_at().since(now);

@@ -51,7 +51,7 @@ use crate::base::{Moment, Secret, Token, TokenFormat};
 pub(crate) use crate::clients::variable;
 use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
 pub use crate::net::command::asked;
-pub(crate) use crate::net::command::{is_asked, unblock_signals};
+pub(crate) use crate::net::command::is_asked;
 
 /// One lock at some service.
 ///

@@ -93,7 +93,7 @@ pub(crate) async fn output_of(mut command: Command, bytes_max: u64) -> io::Resul
 
 /// `hold` blocks signals, and a process that it starts would inherit that. This may be called between fork and
 /// exec.
-pub(crate) fn unblock_signals() {
+fn unblock_signals() {
     // SAFETY: all zeros is the empty set, and it lives through the call.
     unsafe {
         let none: libc::sigset_t = std::mem::zeroed();

@@ -23,6 +23,11 @@ fn a_worker_of_rq_survives_restarts_of_redis_and_the_gate() {
 }
 
 #[test]
+fn celery_rq_and_gunicorn_finish_their_tasks_after_a_signal_to_hold() {
+    run_suite("tests/pools/run.py", &["stops"]);
+}
+
+#[test]
 fn java_library_passes_its_lints_and_tests_as_a_jar() {
     run_suite("tests/libraries/java.py", &[]);
 }

@@ -2,6 +2,8 @@
 
 use std::ffi::OsStr;
 use std::fmt::Display;
+use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::process::Command;
 use std::time::Duration;
 
@@ -15,6 +17,21 @@ pub fn tied_to_thread(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(installed("/usr/bin/setpriv"));
     command.args(["--pdeathsig", "KILL"]).arg(program);
     command
+}
+
+/// Makes all runs alike. At a terminal, a job of `hold` would share the process group of the tests. In the background of
+/// a script, each program would ignore INT. Ctrl-C still ends the tests.
+pub fn detach_from_caller() {
+    // SAFETY: no memory is involved.
+    unsafe {
+        libc::signal(libc::SIGINT, libc::SIG_DFL);
+        // A session's leader would hang the terminal up.
+        if libc::getsid(0) != libc::getpid()
+            && let Ok(terminal) = File::open("/dev/tty")
+        {
+            libc::ioctl(terminal.as_raw_fd(), libc::TIOCNOTTY);
+        }
+    }
 }
 
 /// Sends a signal to a process, or to the process group `-pid`.

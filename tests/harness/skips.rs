@@ -72,6 +72,7 @@ pub fn assert_passed_in_child(child: &ProgramOutput) {
 /// Runs the body of a test. The attribute `#[test]` of `skippable/` calls this.
 pub fn run_test(body: impl FnOnce()) {
     IS_TEST_THREAD.set(true);
+    super::processes::detach_from_caller();
     if let Err(panic) = catch_unwind(AssertUnwindSafe(body)) {
         match panic.downcast::<Missing>() {
             Ok(missing) => skip(&missing.reason),

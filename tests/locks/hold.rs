@@ -2,7 +2,6 @@
 //! command ends before another client can hold the lock.
 
 use std::fs;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
@@ -21,10 +20,10 @@ pub const LONGER_THAN_SHORT_TTL: Duration = Duration::from_secs(10);
 
 /// The command `hold` with this lock, these options and a shell script as its job.
 pub fn hold(lock: &str, options: &[&str], script: &str) -> Command {
-    // If `nohup` or `perf` runs the tests, these signals are ignored, and each child would inherit that.
+    // If `nohup`, `perf` or a script's background runs the tests, some signals are ignored, and each child would inherit that.
     let mut command = Command::new("/usr/bin/env");
     command
-        .arg("--default-signal=HUP,USR2")
+        .arg("--default-signal")
         .arg(program())
         .args(["hold", "--lock", lock])
         .args(options)
@@ -423,33 +422,6 @@ if not is_leader:
     signal(&held, libc::SIGTERM);
     held.wait().unwrap();
     assert_eq!(text_of(&began.with_extension("received")), "[False]");
-}
-
-/// A shell without job control lets its background commands ignore SIGINT and SIGQUIT.
-#[test]
-fn a_hold_in_the_background_of_a_script_passes_on_an_interrupt() {
-    let etcd = Etcd::one();
-    let folder = tempfile::tempdir().unwrap();
-    let began = folder.path().join("began");
-    let mut command = hold(
-        &nightly(&etcd),
-        &[],
-        &format!(
-            "trap 'exit 9' INT; echo 1 > {}; while :; do sleep 0.1; done",
-            began.display()
-        ),
-    );
-    // SAFETY: `signal` is async-signal-safe.
-    unsafe {
-        command.pre_exec(|| {
-            libc::signal(libc::SIGINT, libc::SIG_IGN);
-            Ok(())
-        });
-    }
-    let mut held = command.spawn().unwrap();
-    text_of(&began);
-    signal(&held, libc::SIGINT);
-    assert_eq!(held.wait().unwrap().code(), Some(9));
 }
 
 #[test]

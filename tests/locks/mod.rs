@@ -1,6 +1,7 @@
 //! `fencegate hold` with real lock services.
 
 mod at_least;
+mod at_most;
 mod busy;
 mod catch;
 mod certificates;
@@ -26,4 +27,5 @@ mod urls;
 mod via;
 mod watch_and_confirm;
 mod went_back;
+mod wrapper;
 mod zookeeper;

@@ -21,8 +21,7 @@ class Job:
         if self.is_held:
             hold = [FENCEGATE, "hold", "--strict", "--lock", f"etcd://127.0.0.1:{lock.port}", "--name", name]
             # The workers of Redis put a new time stamp into each try of their own bookkeeping.
-            if not url.startswith("redis:"):
-                hold.append("--exact")
+            hold.append("--signals=command" if url.startswith("redis:") else "--exact")
             command = [*hold, "--via", f"URL={url}", "--", *command]
         # The libraries must not find the modules of the tests under their own names.
         libraries = [folder for folder in os.environ["PYTHONPATH"].split(":") if folder.endswith("-python")]

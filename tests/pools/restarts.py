@@ -29,7 +29,8 @@ class Scene:
         self.store = redis.Redis("127.0.0.1", self.redis_port, retry=None)
         self.start_redis()
         self.start_gate()
-        hold = [self.program, "hold", "--strict", "--lock=exec:echo 7", "--ttl=10m", f"--via=V=redis://127.0.0.1:{self.gate_port}"]
+        hold = [self.program, "hold", "--strict", "--signals=command", "--lock=exec:echo 7", "--ttl=10m"]
+        hold.append(f"--via=V=redis://127.0.0.1:{self.gate_port}")
         worker = [*QUEUES[name], "work", *WORKERS[name]]
         self.worker = self.start("worker", [*hold, "--", "sh", "-c", 'PORT=${V##*:} exec "$@"', "sh", *worker])
         self.producer = self.start("producer", [*QUEUES[name], "add"])

@@ -4,6 +4,7 @@
 
 A name is that of a check or a store. The name `drivers` runs further drivers, which it installs with Go, Maven, npm and pip.
 The name `go` runs examples/go, and `restarts` restarts Redis and the gate under the workers of queues.
+`stops` sends a busy worker or server its signals through `hold`.
 `.ci/setup` installs what the checks need. If something is missing, the exit code
 is 77. FENCEGATE_LONG=1 adds the checks of `REPEATS`, and makes all run longer. FENCEGATE_SEED chooses other payments and pauses.
 """
@@ -67,6 +68,7 @@ def choose(names):
     import queues
     import recipes
     import restarts
+    import stops
 
     checks = [("numbers", "redis", recipes.check_numbers)]
     checks += [(name, recipe.store, partial(recipes.check, recipe=recipe)) for name, recipe in recipes.RECIPES.items()]
@@ -83,6 +85,7 @@ def choose(names):
     checks.append(("postgres.js", "postgres", partial(drivers.check, name="postgres.js")))
     if names:
         checks += [(f"{name}-restarts", "restarts", partial(restarts.check, name=name)) for name in restarts.WORKERS]
+        checks += [(f"{name}-stop", "stops", partial(stops.check, name=name)) for name in stops.SERVICES]
         checks += [(name, "drivers", partial(drivers.check, name=name)) for name in drivers.DRIVERS]
         for name, recipe in guarded.GO.items():
             checks.append((name, "go", partial(guarded.check, recipe=recipe)))

@@ -1,0 +1,222 @@
+//! The process that becomes the parent of the job's orphans, so that the whole job stays below it.
+//!
+//! Usually that is `hold` itself. But a shell may leave `hold` its own children, as in `tunnel & exec hold` or
+//! `hold > >(tee log)`. Their orphans would look like those of the job. So a separate reaper then stands between `hold`
+//! and the command, and reports the command's id and end through a pipe.
+
+use std::io;
+use std::mem::zeroed;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, ExitStatus};
+use std::ptr::null_mut;
+
+use rustix::io::{Errno, read, write};
+use rustix::pipe::{PipeFlags, pipe_with};
+use rustix::process::{
+    Pid, Resource, Signal, WaitId, WaitIdOptions, WaitOptions, getpid, getrlimit, kill_process,
+    set_child_subreaper, wait, waitid, waitpid,
+};
+
+use super::kill_on_exit::die_with;
+use crate::hold::processes;
+use crate::locks;
+
+pub(super) enum Reaper {
+    Hold,
+    Separate {
+        /// Known once it runs. It is never reaped while the job is in use, so that no other process gets this id.
+        id: Option<Pid>,
+        reader: OwnedFd,
+        writer: OwnedFd,
+    },
+}
+
+/// What one look at the child processes has shown.
+pub(super) struct Reaped {
+    /// The command has ended in this way.
+    pub(super) status: Option<ExitStatus>,
+    /// The reaper's children before the look.
+    pub(super) children: Vec<u32>,
+    /// The separate reaper has ended. If somebody has killed it, the job's processes can't be found any more.
+    pub(super) has_lost_track: bool,
+}
+
+impl Reaper {
+    pub(super) fn new() -> io::Result<Reaper> {
+        // The command of an `exec:` may just be answering.
+        let is_inherited = |id: u32| !locks::is_asked(id) && processes::find(id.cast_signed()).is_some();
+        if !processes::own_children().into_iter().any(is_inherited) {
+            let _since_linux_3_4 = set_child_subreaper(Some(getpid()));
+            return Ok(Reaper::Hold);
+        }
+        let (reader, writer) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
+        Ok(Reaper::Separate {
+            id: None,
+            reader,
+            writer,
+        })
+    }
+
+    /// A function for a child of `hold` between fork and exec. It returns in the process that is going to run the
+    /// command, and gives that process's parent.
+    pub(super) fn preparation(&self) -> impl Fn() -> io::Result<Pid> + use<> {
+        let hold = getpid();
+        let reports = match self {
+            Reaper::Hold => None,
+            Reaper::Separate { writer, .. } => Some(writer.as_raw_fd()),
+        };
+        move || reports.map_or(Ok(hold), |reports| become_reaper(hold, reports))
+    }
+
+    /// Takes the child that `hold` has started, and returns the id of the command.
+    pub(super) fn note_start(&mut self, child: &Child) -> io::Result<i32> {
+        let Reaper::Separate { id, reader, .. } = self else {
+            return Ok(child.id().cast_signed());
+        };
+        *id = Some(Pid::from_child(child));
+        processes::look_below(Some(child.id()));
+        next_report(reader).ok_or_else(|| io::Error::other("it was killed at its start"))
+    }
+
+    /// Frees the entries of all children of `hold` that have ended. As the first process of a container, `hold` also has
+    /// those of others.
+    pub(super) fn reap(&self, command: i32) -> Reaped {
+        let mut reaped = Reaped {
+            status: None,
+            children: processes::top_level(),
+            has_lost_track: false,
+        };
+        let separate = self.separate();
+        let own = match separate {
+            Some(_) => processes::own_children(),
+            None => reaped.children.clone(),
+        };
+        for child in own.into_iter().filter(|child| !locks::is_asked(*child)) {
+            let child = Pid::from_raw(child.cast_signed());
+            if child != separate
+                && let Ok(Some((id, status))) = waitpid(child, WaitOptions::NOHANG)
+                && id.as_raw_pid() == command
+            {
+                reaped.status = Some(ExitStatus::from_raw(status.as_raw()));
+            }
+        }
+        if let Reaper::Separate { reader, .. } = self {
+            reaped.has_lost_track = self.has_ended();
+            // The command dies with its reaper.
+            let status = next_report(reader).or(reaped.has_lost_track.then_some(libc::SIGKILL));
+            reaped.status = status.map(ExitStatus::from_raw);
+        }
+        reaped
+    }
+
+    /// Whether it has got no further child since it had these.
+    pub(super) fn has_only(&self, children: &[u32]) -> bool {
+        if self.separate().is_some() && children.is_empty() {
+            // It reaps while a list is read, so that list may lack a child. But it ends with its last one.
+            return self.has_ended();
+        }
+        processes::can_list() && processes::top_level().iter().all(|id| children.contains(id))
+    }
+
+    fn separate(&self) -> Option<Pid> {
+        match self {
+            Reaper::Hold => None,
+            Reaper::Separate { id, .. } => *id,
+        }
+    }
+
+    fn has_ended(&self) -> bool {
+        let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        let has_ended = |id| matches!(waitid(WaitId::Pid(id), options), Ok(Some(_)));
+        self.separate().is_some_and(has_ended)
+    }
+}
+
+impl Drop for Reaper {
+    fn drop(&mut self) {
+        if let Some(id) = self.separate() {
+            processes::look_below(None);
+            // It still runs if the job has left a daemon.
+            let _may_have_ended = kill_process(id, Signal::KILL);
+            let _is_reaped = waitpid(Some(id), WaitOptions::empty());
+        }
+    }
+}
+
+fn next_report(reader: &OwnedFd) -> Option<i32> {
+    let mut bytes = [0; 4];
+    (read(reader, &mut bytes) == Ok(4)).then(|| i32::from_ne_bytes(bytes))
+}
+
+/// Forks, and returns only in the new process. From here on, only system calls are allowed.
+fn become_reaper(hold: Pid, reports: RawFd) -> io::Result<Pid> {
+    let own = getpid();
+    die_with(hold)?;
+    let _since_linux_3_4 = set_child_subreaper(Some(own));
+    // SAFETY: all zeros is a valid set, and it lives through the calls.
+    unsafe {
+        let mut all: libc::sigset_t = zeroed();
+        libc::sigfillset(&raw mut all);
+        libc::sigprocmask(libc::SIG_SETMASK, &raw const all, null_mut());
+        match libc::fork() {
+            ..0 => Err(io::Error::last_os_error()),
+            0 => Ok(own),
+            command => reap_job(hold, command, BorrowedFd::borrow_raw(reports), &all),
+        }
+    }
+}
+
+fn reap_job(hold: Pid, command: i32, reports: BorrowedFd<'_>, signals: &libc::sigset_t) -> ! {
+    let _hold_reads_it = write(reports, &command.to_ne_bytes());
+    // These are the files of `hold`. Its lock's connection, for one, must close when it dies.
+    close_all_but(reports.as_raw_fd());
+    loop {
+        // SAFETY: all zeros is a valid `siginfo_t`, and it lives through the call.
+        let (number, sender) = unsafe {
+            let mut info: libc::siginfo_t = zeroed();
+            (libc::sigwaitinfo(signals, &raw mut info), info.si_pid())
+        };
+        if number == libc::SIGCHLD {
+            reap_ended(command, reports);
+        }
+        // The command means `hold` if it signals its parent.
+        if number == libc::SIGCHLD || number > 0 && sender == command {
+            // SAFETY: no memory is involved.
+            unsafe { libc::kill(hold.as_raw_pid(), number) };
+        }
+    }
+}
+
+/// Ends this process if no child is left.
+fn reap_ended(command: i32, reports: BorrowedFd<'_>) {
+    loop {
+        match wait(WaitOptions::NOHANG) {
+            Ok(Some((id, status))) if id.as_raw_pid() == command => {
+                let _hold_reads_it = write(reports, &status.as_raw().to_ne_bytes());
+            }
+            Ok(Some(_)) => {}
+            // SAFETY: this process owns nothing that needs a clean-up.
+            Err(Errno::CHILD) => unsafe { libc::_exit(0) },
+            Ok(None) | Err(_) => return,
+        }
+    }
+}
+
+fn close_all_but(kept: RawFd) {
+    for (first, last) in [(0, kept - 1), (kept + 1, RawFd::MAX)] {
+        // SAFETY: this process uses none of these descriptors any more.
+        if unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) } != 0 {
+            // That call needs Linux 5.9.
+            let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+            let limit = RawFd::try_from(limit).unwrap_or(RawFd::MAX).min(DESCRIPTORS_MAX);
+            for descriptor in first..=last.min(limit) {
+                // SAFETY: as above.
+                unsafe { libc::close(descriptor) };
+            }
+        }
+    }
+}
+
+/// `hold` has few files open when it starts the job, and they have the lowest free numbers.
+const DESCRIPTORS_MAX: RawFd = 65_536;

@@ -1,0 +1,103 @@
+//! `--at-most`: when a job that still runs gets TERM, and when KILL.
+
+use std::time::Duration;
+
+use crate::base::Moment;
+use crate::hold::say::say;
+
+pub(in crate::hold) struct TimeLimit {
+    at_most: Duration,
+    grace: Duration,
+    state: State,
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    Running { until: Moment },
+    Terminated { kill_at: Moment },
+    Killed { since: Moment, has_warned: bool },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Step {
+    Terminate,
+    /// It is due again and again, because a process may have started another one before it was killed.
+    Kill,
+}
+
+impl TimeLimit {
+    pub(in crate::hold) fn new(at_most: Duration, grace: Duration, start: Moment) -> TimeLimit {
+        let until = start.plus(at_most);
+        TimeLimit {
+            at_most,
+            grace,
+            state: State::Running { until },
+        }
+    }
+
+    /// What a job needs that still runs now.
+    pub(super) fn due(&mut self, now: Moment) -> Option<Step> {
+        match self.state {
+            State::Running { until } if now >= until => {
+                // After a pause of this process, the job still gets its whole grace.
+                let kill_at = now.plus(self.grace);
+                self.state = State::Terminated { kill_at };
+                Some(Step::Terminate)
+            }
+            State::Terminated { kill_at } if now >= kill_at => {
+                self.state = State::Killed {
+                    since: now,
+                    has_warned: false,
+                };
+                Some(Step::Kill)
+            }
+            State::Killed { since, has_warned } => {
+                if !has_warned && now.since(since) >= DEAD_WITHIN {
+                    say!(
+                        "--at-most is over, but a process of the job outlives KILL, so the lock is kept. \
+                         It may belong to another user, or wait for a disk"
+                    );
+                    self.state = State::Killed {
+                        since,
+                        has_warned: true,
+                    };
+                }
+                Some(Step::Kill)
+            }
+            State::Running { .. } | State::Terminated { .. } => None,
+        }
+    }
+
+    /// Why the job was ended, if this limit was the cause.
+    pub(super) fn exceeded(&self) -> Option<String> {
+        let how = match self.state {
+            State::Running { .. } => return None,
+            State::Terminated { .. } => "ended",
+            State::Killed { .. } => "killed",
+        };
+        Some(format!(
+            "the command was {how}, because it still ran after --at-most {:?}",
+            self.at_most
+        ))
+    }
+}
+
+const DEAD_WITHIN: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{Step, TimeLimit};
+    use crate::base::clock::boot_now;
+
+    #[test]
+    fn the_grace_begins_with_the_term_however_late_that_is() {
+        let start = boot_now();
+        let mut limit = TimeLimit::new(Duration::from_secs(60), Duration::from_secs(5), start);
+        let mut due = |seconds| limit.due(start.plus(Duration::from_secs(seconds)));
+        let steps = [59, 100, 104, 105, 106].map(&mut due);
+        let (terminate, kill) = (Some(Step::Terminate), Some(Step::Kill));
+        assert_eq!(steps, [None, terminate, None, kill, kill]);
+    }
+}

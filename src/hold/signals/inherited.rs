@@ -1,0 +1,57 @@
+//! The signals that the caller of this program has ignored or blocked. The job gets them in the same state.
+
+use std::mem::zeroed;
+use std::ptr::{null, null_mut};
+use std::sync::OnceLock;
+
+use super::{all_numbers, set_of};
+
+struct Inherited {
+    ignored: libc::sigset_t,
+    blocked: libc::sigset_t,
+}
+
+static INHERITED: OnceLock<Inherited> = OnceLock::new();
+
+/// The loader calls this before `main`, because Rust's runtime ignores PIPE.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static RECORD: extern "C" fn() = record;
+
+extern "C" fn record() {
+    // SAFETY: all zeros is a valid `sigaction` and a valid set, and the calls only fill them.
+    INHERITED.get_or_init(|| unsafe {
+        let is_ignored = |number: &i32| {
+            let mut action: libc::sigaction = zeroed();
+            libc::sigaction(*number, null(), &raw mut action) == 0 && action.sa_sigaction == libc::SIG_IGN
+        };
+        let mut blocked = zeroed();
+        libc::sigprocmask(libc::SIG_BLOCK, null(), &raw mut blocked);
+        Inherited {
+            ignored: set_of(all_numbers().filter(is_ignored)),
+            blocked,
+        }
+    });
+}
+
+pub(super) fn is_ignored(number: i32) -> bool {
+    // SAFETY: the set lives through the call.
+    let has = |inherited: &Inherited| unsafe { libc::sigismember(&raw const inherited.ignored, number) == 1 };
+    INHERITED.get().is_some_and(has)
+}
+
+/// Gives a new process that state. It may be called between fork and exec.
+pub(in crate::hold) fn restore() {
+    for number in all_numbers() {
+        // With CHLD ignored, a program couldn't learn how its children have ended. flock resets it too.
+        let action = match is_ignored(number) && number != libc::SIGCHLD {
+            true => libc::SIG_IGN,
+            false => libc::SIG_DFL,
+        };
+        // SAFETY: no memory is involved.
+        unsafe { libc::signal(number, action) };
+    }
+    let blocked = INHERITED.get().map_or(set_of([]), |inherited| inherited.blocked);
+    // SAFETY: the set lives through the call.
+    unsafe { libc::sigprocmask(libc::SIG_SETMASK, &raw const blocked, null_mut()) };
+}
