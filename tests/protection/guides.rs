@@ -15,6 +15,11 @@ fn the_first_gate_refuses_a_late_write_and_takes_the_commands_of_the_other_pages
 }
 
 #[test]
+fn one_line_for_cron_runs_a_job_once_with_each_of_three_servers() {
+    follow("only_the_lock", &[]);
+}
+
+#[test]
 fn a_cron_job_on_two_hosts_runs_once_and_its_late_write_is_kept_out() {
     follow("cron_job", &[MINIO]);
 }

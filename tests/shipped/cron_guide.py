@@ -10,6 +10,7 @@ import signal
 from unittest.mock import patch
 
 import timers
+import web_unit
 from checks import check, expect
 from guide import Guide
 from hosts import GATE, JOB1, JOB2, STORE, attempt, sh, until
@@ -37,6 +38,7 @@ def run(given):
     timers.follow(guide, gate, jobs)
     with check("each block of the page has run"):
         guide.assert_all_used()
+    web_unit.follow(Guide(archive / "docs/hold.md"), jobs)
 
 
 def start_stores():

@@ -22,7 +22,7 @@ PACKAGES = [
     *["systemd", "systemd-sysv", "dbus", "cron", "logrotate", "sudo", "procps", "iproute2", "hostname"],
     *["podman", "podman-compose", "crun", "netavark", "aardvark-dns", "nftables", "catatonit"],
     *["docker.io", "docker-cli", "docker-compose", "docker-buildx"],
-    *["etcd-server", "etcd-client", "haproxy", "busybox", "nginx-light", "postgresql-client", "rclone", "curl"],
+    *["etcd-server", "etcd-client", "haproxy", "busybox", "nginx-light", "postgresql-client", "rclone", "curl", "gunicorn"],
 ]
 
 INSTALL = f"""

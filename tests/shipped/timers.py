@@ -22,6 +22,7 @@ until [ -s signals ]; do sleep 0.2 || true; done
 sleep 2 || true
 exit 7
 """
+HUNG_JOB = "echo $$ > working; sleep 600\n"
 
 
 def follow(guide, gate, jobs):
@@ -39,6 +40,16 @@ def follow(guide, gate, jobs):
         sh(other, "systemctl stop nightly")
         assert_end(other, "exit-code", 7)
         expect(sh(other, "cat signals"), "TERM\n")
+    with check("systemctl stop is a success if TERM ends the job"):
+        start_long_job(guide, other, HUNG_JOB)
+        sh(other, "systemctl stop nightly")
+        assert_end(other, "success", 143)
+    with check("--at-most ends a job that hangs, and the service fails with 124"):
+        unit = guide.text("# nightly.service\n")
+        install(other, unit.replace("--at-least 5m --at-most 1h", "--at-most 10s"))
+        start_long_job(guide, other, HUNG_JOB)
+        assert_end(other, "exit-code", 124)
+        install(other, unit)
     lose_the_lock(guide, holder)
     with check("without the gate, the job doesn't start, and the service fails with 125"):
         before = runs()
@@ -103,8 +114,13 @@ async def assert_end_while_cut_off(machine):
         assert_end(machine, "exit-code", 76)
 
 
-def start_long_job(guide, machine):
-    sh(machine, "rm -f working; cat > job; systemctl start nightly", guide.text("# job\n") + LONG_JOB)
+def install(machine, unit):
+    machine.write(f"{UNITS}/nightly.service", unit)
+    sh(machine, "systemctl daemon-reload")
+
+
+def start_long_job(guide, machine, more=LONG_JOB):
+    sh(machine, "rm -f working; cat > job; systemctl start nightly", guide.text("# job\n") + more)
     until(machine, "test -s working")
     assert_last_writer(machine)
 
