@@ -161,7 +161,7 @@ impl Endpoint {
         Tls::new(mode, options.ca.clone(), options.pair.clone())
     }
 
-    pub(super) fn is_database(&self) -> bool {
+    pub(crate) fn is_database(&self) -> bool {
         matches!(self.protocol, Protocol::Postgres | Protocol::Mysql)
     }
 }

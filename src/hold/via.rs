@@ -63,11 +63,10 @@ use super::arguments::ArgumentError;
 use super::presented::VARIABLES;
 use super::say::say;
 use super::term::{FOLLOWER, Term};
-use super::verdict::{Failure, Judge, PortEvent, PortId, Request, Review, Strictness, WayKind};
+use super::verdict::{Judge, PortEvent, PortId, Request, Review, Strictness, WayKind};
 use super::{DEFAULT_HEADER, SILENT_MAX};
 use crate::base::Moment;
 use crate::endpoint::{Endpoint, GATES, Protocol};
-use crate::report::RefusalKind;
 use crate::wire::destination::Destination;
 
 /// `NAME=URL`: a variable of the command, and the gate to which it leads.
@@ -353,10 +352,10 @@ impl Port {
         if speaks_first && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
             let session = Session::open(self, Some(peer));
             session.expect(Request::prelude("a connection"), ());
-            session.fail_all(&Failure::new(RefusalKind::Temporary, NO_TLS));
+            session.note_command();
             let tls = TlsTry::begin(&client, self).await;
             drop(client);
-            return tls.warn_unless_it_falls_back("a client begins with TLS").await;
+            return tls.end("a client begins with TLS", &session).await;
         }
         match self.gate.protocol {
             Protocol::Http => {
@@ -390,8 +389,9 @@ impl Port {
     /// A client that writes and leaves at once can't be checked, and never learns that its write is lost.
     async fn deny(&self, mut client: Link, denied: &Denied) {
         let is_closed = *denied == Denied::Closed;
-        // A client that has sent nothing only looked whether the port is open.
-        if is_closed && client.peek(1).await.is_err() {
+        // A client of a database waits for the end of its login before it writes. One that has sent nothing only looked
+        // whether the port is open.
+        if is_closed && (self.gate.is_database() || client.peek(1).await.is_err()) {
             return;
         }
         say!(
@@ -405,7 +405,6 @@ impl Port {
             Protocol::Http => http::unread_write(&mut client).await,
             Protocol::Redis => redis::unread_write(&mut client).await,
             Protocol::Tcp => Some(tcp_stream::session_name(self)),
-            // These clients wait for the end of their login before they write.
             Protocol::Postgres | Protocol::Mysql => None,
         };
         if let Some(what) = what {

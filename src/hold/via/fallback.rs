@@ -1,6 +1,7 @@
 //! Tells a client that insists on TLS from one that only prefers it. pgx, for one, closes its connection if TLS doesn't
 //! work, and connects again without it. That first try is no failure.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -8,14 +9,17 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::opening::Link;
-use super::{Port, peer};
+use super::session::Session;
+use super::{NO_TLS, Port, peer};
+use crate::hold::verdict::{Failure, Outcome};
+use crate::report::RefusalKind;
 
 /// The connections of one port that have asked for TLS, and whose clients may still come again.
 #[derive(Default)]
 pub(super) struct Fallbacks {
     awaited: Mutex<Vec<(Client, oneshot::Sender<()>)>>,
-    /// The last client that has come again.
-    known: Mutex<Option<Client>>,
+    /// The latest clients that have come again. A pool of theirs may close between its two tries.
+    known: Mutex<VecDeque<Client>>,
 }
 
 /// A connection that has asked for TLS. Drop this if the connection goes on.
@@ -52,19 +56,22 @@ impl<'p> TlsTry<'p> {
         let mut finishing = self.port.nodes.finishing.clone();
         tokio::select! {
             biased;
-            _ = self.has_come_again => true,
-            // A program can end while its pool is between the two tries.
-            _ = finishing.wait_for(|finishing| *finishing) => *self.port.fallbacks.known.lock() == Some(self.client),
-            () = sleep(FALLBACK_WITHIN) => false,
+            _ = self.has_come_again => {}
+            _ = finishing.wait_for(|finishing| *finishing) => {}
+            () = sleep(FALLBACK_WITHIN) => {}
         }
+        self.port.fallbacks.known.lock().contains(&self.client)
     }
 
-    /// The same, with a warning if it doesn't.
-    pub(super) async fn warn_unless_it_falls_back(self, seen: &str) {
-        let port = self.port;
-        if !self.falls_back().await {
-            port.warn_of_tls(seen);
+    /// The client has left before its first request, which the session expects. Unless the client comes again, that
+    /// request has failed, and the user learns what `hold` has `seen`.
+    pub(super) async fn end<N>(self, seen: &str, session: &Session<'_, N>) {
+        if self.falls_back().await {
+            session.finish(Outcome::NoSession);
+            return session.close(None);
         }
+        session.port.warn_of_tls(seen);
+        session.fail_all(&Failure::new(RefusalKind::Temporary, NO_TLS));
     }
 }
 
@@ -75,11 +82,14 @@ pub(super) async fn note_plain(link: &Link, port: &Port) {
         return;
     }
     let client = peer::process_of(link, port).await;
+    let mut known = known.lock();
     for (_, tell) in awaited.lock().extract_if(.., |(other, _)| *other == client) {
-        if tell.send(()).is_ok() {
-            *known.lock() = Some(client);
+        if tell.send(()).is_ok() && !known.contains(&client) {
+            known.push_front(client);
+            known.truncate(KNOWN_MAX);
         }
     }
 }
 
+const KNOWN_MAX: usize = 256;
 const FALLBACK_WITHIN: Duration = Duration::from_secs(5);

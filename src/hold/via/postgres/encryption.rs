@@ -7,9 +7,11 @@
 
 use std::io;
 
+use crate::hold::verdict::Request;
 use crate::hold::via::driver::Driver;
 use crate::hold::via::fallback::{TlsTry, note_plain};
 use crate::hold::via::opening::{Link, NotOpened, client_left};
+use crate::hold::via::session::Session;
 use crate::hold::via::{Port, local_tls};
 use crate::wire::postgres::{FirstPacket, HEADER, header, message};
 
@@ -22,6 +24,7 @@ pub(super) struct Negotiated<'p> {
 
 /// `None` if the client has left.
 pub(super) async fn negotiate(mut client: Link, port: &Port) -> Option<Negotiated<'_>> {
+    let peer = client.stream.peer_address();
     let mut has_asked = false;
     while let Some(request) = take_request(&mut client).await {
         if request == FirstPacket::Gss || std::mem::replace(&mut has_asked, true) {
@@ -45,7 +48,9 @@ pub(super) async fn negotiate(mut client: Link, port: &Port) -> Option<Negotiate
             "a client has asked for TLS, and has left"
         };
         drop(client);
-        tls.warn_unless_it_falls_back(failure).await;
+        let session = Session::open(port, peer);
+        session.expect(Request::prelude("the login"), ());
+        tls.end(failure, &session).await;
         return None;
     }
     if !has_asked {

@@ -1,14 +1,17 @@
 //! Go's lib/pq insists on TLS by default. pgx prefers it, and connects again if it doesn't work.
 
+use std::io::Write;
+use std::net::TcpStream;
 use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::{assert_ends, hold, hold_with, run};
+use super::{Held, assert_ends, hold, hold_with, run};
 use crate::harness::gate::sessions::database;
 use crate::harness::gate::{Gate, Pki};
 use crate::harness::locks::{PASSWORD, Service, postgres_program};
 use crate::harness::pages;
+use crate::harness::processes::send_signal;
 use crate::harness::programs::python_with;
 use crate::locks::databases::turn_tls_on;
 
@@ -77,6 +80,7 @@ impl Scene {
             "a client has asked for TLS, and has left",
         );
         assert_ends(job(&["--strict"], script("$BOTH")), 76, "channel binding");
+        assert_ends(job(&["--strict", "--exact"], script("$PGX")), 76, "the login");
     }
 }
 
@@ -103,4 +107,17 @@ fn lib_pq_and_pgx_work_with_their_defaults() {
     let scene = Scene::new(WITH_GO, true);
     scene.assert_only_lib_pq_gets_tls("$BOTH postgres $V", "$BOTH postgres");
     scene.assert_a_fallback_is_no_failure("pgx $V", "pgx $V?sslmode=require");
+}
+
+/// A pool that closes while it still connects.
+#[test]
+fn a_login_that_is_given_up_before_hold_has_seen_it_gets_no_message() {
+    let held = Held::start(34, "postgres://me@127.0.0.1:1/app");
+    send_signal(held.child.id().cast_signed(), libc::SIGSTOP);
+    let mut client = TcpStream::connect(("127.0.0.1", held.port)).unwrap();
+    client.write_all(&[0, 0, 0, 8, 4, 210, 22, 47]).unwrap();
+    drop(client);
+    send_signal(held.child.id().cast_signed(), libc::SIGCONT);
+    let (code, printed) = held.end();
+    assert!(code == 0 && !printed.contains("was refused"), "{code}: {printed}");
 }
