@@ -109,7 +109,9 @@ def with_one_line(line):
     assert first.wait(PATIENCE) == 0
     hurried = line.replace("--at-least 5m", "").replace("--at-most 1h", "--at-most 500ms")
     for host in [JOB1, JOB2]:
-        assert "it still ran after --at-most" in sh(host, as_cron("sleep 600", hurried))
+        assert sh(host, as_cron("sleep 600", hurried)) == "exit code 124, see nightly.log\n"
+        assert "it still ran after --at-most" in sh(host, "tail -1 nightly.log")
+    assert sh(JOB1, as_cron("exit 3", hurried.replace("500ms", "1h"))).startswith("exit code 3,")
 
 
 def cron_job():

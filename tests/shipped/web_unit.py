@@ -48,7 +48,8 @@ def follow(guide, jobs):
 
 
 def start_waiting(machine):
-    sh(machine, "systemctl start web")
+    # systemd forgets the end of a unit that nothing refers to.
+    sh(machine, "systemctl enable --now web")
     until(STORE, f"{PSQL} app -c \"TABLE pg_stat_activity\" | grep 'app_locks.*{machine.host.address}'")
 
 
