@@ -20,17 +20,17 @@ use std::time::Duration;
 
 use rustix::process::setpgid;
 use tokio::signal::unix::{self, SignalKind, signal};
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 use self::kill_on_exit::KillOnExit;
-use self::members::Members;
+use self::members::{Look, Members};
 use self::reaper::Reaper;
 use self::terminal::Terminal;
 pub(super) use self::time_limit::TimeLimit;
 use super::processes::{self, Process};
 use super::say::say;
 use super::signals::{self, Signal, exit_code_of};
-use super::{Receivers, Stop, TIMED_OUT};
+use super::{Receivers, SILENT_MAX, Stop, TIMED_OUT};
 use crate::base::clock::boot_now;
 
 /// The command and the processes that it has started.
@@ -44,7 +44,9 @@ pub(super) struct Job {
     limit: Option<TimeLimit>,
     was_asked_to_end: bool,
     was_told_to_stop: bool,
-    has_told_of_rest: bool,
+    /// Why `hold` still waits.
+    notice_of_rest: Notice,
+    notice_of_survivor: Notice,
     terminal: Option<Terminal>,
     /// Receives a signal when a child process has ended.
     children: unix::Signal,
@@ -58,6 +60,13 @@ pub(super) enum Rest {
     KeepsLock,
     /// They are not waited for after a crash: they could keep the term of a dead service for ever.
     FailsToo,
+}
+
+/// A message that is shown at most once, when its cause has lasted for some time.
+#[derive(Default)]
+struct Notice {
+    since: Option<Instant>,
+    is_shown: bool,
 }
 
 impl Job {
@@ -98,7 +107,8 @@ impl Job {
             limit,
             was_asked_to_end: false,
             was_told_to_stop: false,
-            has_told_of_rest: false,
+            notice_of_rest: Notice::default(),
+            notice_of_survivor: Notice::default(),
             terminal,
             children,
             kill_on_exit,
@@ -188,13 +198,18 @@ impl Job {
     pub(super) async fn wait(&mut self, rest: Rest) -> u8 {
         loop {
             let children = self.reap();
-            let running = self.members.running();
+            let Look { running, workers } = self.members.look();
             self.members.send_owed(&running);
-            self.kill_on_exit.follow(&running);
+            self.kill_on_exit.follow(running.iter().chain(&workers));
             match (self.status, running.first()) {
                 // A process may have started another one and ended while the lists were read. The other one
                 // is a new child then.
-                (Some(status), None) if self.reaper.has_only(&children) => return code_of(status),
+                (Some(status), None) if self.reaper.has_only(&children) => {
+                    if self.limit.as_ref().and_then(TimeLimit::exceeded).is_some() {
+                        self.restore_terminal();
+                    }
+                    return code_of(status);
+                }
                 (Some(status), Some(_))
                     if rest == Rest::FailsToo && !status.success() && !self.was_told_to_stop =>
                 {
@@ -214,17 +229,20 @@ impl Job {
     /// Ends the whole job, with its daemons: sends TERM now, and KILL after `grace`.
     pub(super) async fn end(&mut self, grace: Duration) {
         self.members.include_daemons();
-        let (signal, mut deadline) = match grace {
-            Duration::ZERO => (libc::SIGKILL, Instant::now()),
-            _ => (libc::SIGTERM, Instant::now() + grace),
-        };
         self.was_told_to_stop = true;
         self.signal_for_rest = None;
-        self.members.signal_all(Signal::own(signal));
-        while timeout_at(deadline, self.ended()).await.is_err() {
-            // This is repeated, because a process may have started another one before it was killed.
-            self.members.signal_all(Signal::own(libc::SIGKILL));
-            deadline = Instant::now() + KILL_AGAIN;
+        self.notice_of_rest.is_shown = true;
+        let mut patience = grace;
+        if !grace.is_zero() {
+            self.members.signal_all(Signal::own(libc::SIGTERM));
+        } else if self.members.kill_through_parents() {
+            patience = PASSED_ON_WITHIN;
+        } else {
+            self.kill();
+        }
+        while timeout(patience, self.ended()).await.is_err() {
+            self.kill();
+            patience = KILL_AGAIN;
         }
         self.restore_terminal();
     }
@@ -237,11 +255,21 @@ impl Job {
                 self.was_told_to_stop = true;
                 self.deliver(Signal::own(libc::SIGTERM));
             }
-            Some(time_limit::Step::Kill) => {
-                self.members.signal_all(Signal::own(libc::SIGKILL));
-                self.restore_terminal();
-            }
+            Some(time_limit::Step::Kill) => self.kill(),
             None => {}
+        }
+    }
+
+    /// This must be repeated, because a process may have started another one before it was killed.
+    fn kill(&mut self) {
+        self.members.signal_all(Signal::own(libc::SIGKILL));
+        if self.notice_of_survivor.is_due(SILENT_MAX)
+            && let Some(process) = self.members.look().running.first()
+        {
+            say!(
+                "process {} of the job outlives KILL, and hold waits for it. It may belong to another user, or wait for a disk",
+                process.id
+            );
         }
     }
 
@@ -254,10 +282,11 @@ impl Job {
 
     /// Says once that the command has ended and others of its processes still run.
     fn tell_of_rest(&mut self, process: &Process, rest: Rest) {
-        if self.was_asked_to_end
-            || self.was_told_to_stop
-            || std::mem::replace(&mut self.has_told_of_rest, true)
-        {
+        let patience = match self.was_asked_to_end || self.was_told_to_stop {
+            true => SILENT_MAX,
+            false => Duration::ZERO,
+        };
+        if !self.notice_of_rest.is_due(patience) {
             return;
         }
         let then = match rest {
@@ -283,6 +312,14 @@ impl Job {
             self.members.signal_all(signal);
         }
         reaped.children
+    }
+}
+
+impl Notice {
+    /// Call this as long as the cause lasts.
+    fn is_due(&mut self, patience: Duration) -> bool {
+        let has_lasted = self.since.get_or_insert_with(Instant::now).elapsed() >= patience;
+        has_lasted && !std::mem::replace(&mut self.is_shown, true)
     }
 }
 
@@ -323,4 +360,5 @@ fn code_of(status: ExitStatus) -> u8 {
 }
 
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const PASSED_ON_WITHIN: Duration = Duration::from_secs(1);
 const KILL_AGAIN: Duration = Duration::from_millis(50);

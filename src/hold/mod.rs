@@ -170,6 +170,12 @@ pub(crate) fn run(options: &Options) -> ExitCode {
 
 async fn hold(options: &Options, signals: &mut Signals) -> Result<u8, Stop> {
     let mut plan = Plan::new(options)?;
+    if !processes::has_own_proc() {
+        return Err(Stop::failed(
+            "/proc doesn't list the children of this process, so hold couldn't see its job end; \
+             mount a /proc for this PID namespace, as with unshare --mount-proc",
+        ));
+    }
     if !plan.catches.is_empty() {
         plan.catcher = Some(Catcher::new(&plan.catches, plan.direct.as_ref())?);
     }

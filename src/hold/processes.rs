@@ -148,6 +148,13 @@ fn children(id: u32) -> Vec<u32> {
         .collect()
 }
 
+/// Whether `/proc` lists the children of this process. It may be missing, or belong to another namespace.
+pub(super) fn has_own_proc() -> bool {
+    let id = std::process::id().to_string();
+    fs::read_link("/proc/self").is_ok_and(|own| own.as_os_str() == id.as_str())
+        && fs::exists(format!("/proc/{id}/task/{id}/children")).unwrap_or(false)
+}
+
 /// Whether this process can open the two files that [`children`] needs. Without them, each list looks empty.
 pub(super) fn can_list() -> bool {
     let files = [File::open("/proc/self/stat"), File::open("/proc/self/stat")];

@@ -135,8 +135,10 @@ pub(super) async fn run_command(
     };
     let code = loop {
         tokio::select! {
-            code = job.wait(rest) => break code,
+            // Ctrl-C may have ended the command already, and its workers still need the signal.
+            biased;
             signal = signals.next() => pass_on(signal, job).await,
+            code = job.wait(rest) => break code,
         }
     };
     if let Some(daemon) = plan.catcher.as_ref().and_then(|_| job.daemon()) {

@@ -47,13 +47,13 @@ impl KillOnExit {
     }
 
     /// Covers these processes from now on, and no others but the command and its own group.
-    pub(super) fn follow(&mut self, running: &[Process]) {
+    pub(super) fn follow<'p>(&mut self, running: impl Iterator<Item = &'p Process>) {
         let shared = own_group();
         let owner_of = |process: &Process| match process.group == shared {
             true => process.id,
             false => -process.group,
         };
-        let owners: BTreeSet<Owner> = running.iter().map(owner_of).collect();
+        let owners: BTreeSet<Owner> = running.map(owner_of).collect();
         for (_, pipe) in self.of_others.extract_if(.., |owner, _| !owners.contains(owner)) {
             // The process may live on as a daemon.
             pipe.disarm();

@@ -2,10 +2,14 @@
 //!
 //! `timeout` and shells with job control put their processes into other groups, but these belong to the job too.
 //! Daemons, which have left the session, don't. Only a lost lock ends them as well. But a process in another session
-//! whose parent still runs when a signal comes is a worker: it gets the signal, and is waited for.
+//! whose parent still runs is a worker, as under `su -c`. It dies with `hold`. If a signal comes, it gets that signal,
+//! and is waited for from then on.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
+
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
 
 use crate::hold::processes::{self, Process, own_group, own_session};
 use crate::hold::signals::Signal;
@@ -18,11 +22,19 @@ pub(super) struct Members {
     /// Otherwise the group is that of `hold` and its caller, and is never signalled as a whole.
     has_own_group: bool,
     /// The sessions whose processes belong to the job.
-    sessions: Vec<i32>,
+    sessions: HashSet<i32>,
+    /// The sessions of workers, and when each was last seen as one.
+    workers: HashMap<i32, Instant>,
     includes_daemons: bool,
     /// Processes that get a signal when the leader of their group has ended. Until then the leader alone has
     /// got it: `timeout`, for example, passes signals on to its group itself.
     owed: Vec<(i32, i32)>,
+}
+
+pub(super) struct Look {
+    pub(super) running: Vec<Process>,
+    /// They don't belong to the job yet.
+    pub(super) workers: Vec<Process>,
 }
 
 impl Members {
@@ -31,7 +43,8 @@ impl Members {
             command,
             group: if has_own_group { command } else { own_group() },
             has_own_group,
-            sessions: vec![own_session()],
+            sessions: HashSet::from([own_session()]),
+            workers: HashMap::new(),
             includes_daemons: false,
             owed: Vec::new(),
         }
@@ -41,7 +54,22 @@ impl Members {
         self.command
     }
 
-    pub(super) fn running(&self) -> Vec<Process> {
+    /// Lists the processes, and notes the workers among them.
+    pub(super) fn look(&mut self) -> Look {
+        let all = processes::descendants();
+        let workers = self.sessions_of_workers(&all);
+        let now = Instant::now();
+        self.workers.retain(|_, seen| now - *seen < WORKER_FOR);
+        self.workers.extend(workers.iter().map(|session| (*session, now)));
+        let (running, mut others): (Vec<_>, Vec<_>) = all.into_iter().partition(|process| self.has(process));
+        others.retain(|process| workers.contains(&process.session));
+        Look {
+            running,
+            workers: others,
+        }
+    }
+
+    fn running(&self) -> Vec<Process> {
         self.of_job(processes::descendants())
     }
 
@@ -89,6 +117,29 @@ impl Members {
         }
     }
 
+    /// Kills the job, but sends only TERM to the parents of processes that `hold` may not signal. sudo passes that on, and
+    /// KILL would leave its command running. Does nothing and returns false if there is no such parent.
+    pub(super) fn kill_through_parents(&self) -> bool {
+        let running = self.running();
+        let (own, foreign): (Vec<&Process>, Vec<_>) =
+            running.iter().partition(|process| may_signal(process.id));
+        let is_parent = |process: &Process| foreign.iter().any(|other| other.parent == process.id);
+        if !own.iter().any(|process| is_parent(process)) {
+            return false;
+        }
+        for process in own {
+            send(
+                process.id,
+                if is_parent(process) {
+                    libc::SIGTERM
+                } else {
+                    libc::SIGKILL
+                },
+            );
+        }
+        true
+    }
+
     /// Sends the signals that were held back, where the leader of the group has ended.
     pub(super) fn send_owed(&mut self, running: &[Process]) {
         // The list may lack a process whose parent has just ended, so each one is looked up.
@@ -119,19 +170,31 @@ impl Members {
     }
 
     fn adopt(&mut self, all: &[Process]) {
+        let mut new = self.sessions_of_workers(all);
+        new.extend(self.workers.drain().map(|(session, _)| session));
+        self.sessions.extend(new);
+    }
+
+    fn sessions_of_workers(&self, all: &[Process]) -> HashSet<i32> {
         let mut members = HashSet::new();
+        let mut sessions = HashSet::new();
         for process in all {
             let is_known = self.sessions.contains(&process.session);
             if is_known || process.id == self.command || members.contains(&process.parent) {
                 members.insert(process.id);
-                self.sessions.extend((!is_known).then_some(process.session));
+                sessions.extend((!is_known).then_some(process.session));
             }
         }
+        sessions
     }
 
     fn of_job(&self, mut running: Vec<Process>) -> Vec<Process> {
-        running.retain(|process| self.includes_daemons || self.sessions.contains(&process.session));
+        running.retain(|process| self.has(process));
         running
+    }
+
+    fn has(&self, process: &Process) -> bool {
+        self.includes_daemons || self.sessions.contains(&process.session)
     }
 }
 
@@ -168,10 +231,16 @@ fn send(id: i32, signal: i32) {
     }
 }
 
+fn may_signal(id: i32) -> bool {
+    Pid::from_raw(id).is_none_or(|id| test_kill_process(id) != Err(Errno::PERM))
+}
+
 /// Whether another running process leads the group of this one.
 fn is_led(process: &Process, running: &[Process]) -> bool {
     process.group != process.id && running.iter().any(|other| other.id == process.group)
 }
 
+/// Ctrl-C reaches a worker's parent directly, which may end before `hold` has read the signal.
+const WORKER_FOR: Duration = Duration::from_millis(500);
 const OBEYED_WITHIN: Duration = Duration::from_millis(200);
 const STOPPED_SOON: Duration = Duration::from_millis(10);

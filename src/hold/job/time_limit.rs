@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use crate::base::Moment;
-use crate::hold::say::say;
 
 pub(in crate::hold) struct TimeLimit {
     at_most: Duration,
@@ -15,7 +14,7 @@ pub(in crate::hold) struct TimeLimit {
 enum State {
     Running { until: Moment },
     Terminated { kill_at: Moment },
-    Killed { since: Moment, has_warned: bool },
+    Killed,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,25 +44,10 @@ impl TimeLimit {
                 Some(Step::Terminate)
             }
             State::Terminated { kill_at } if now >= kill_at => {
-                self.state = State::Killed {
-                    since: now,
-                    has_warned: false,
-                };
+                self.state = State::Killed;
                 Some(Step::Kill)
             }
-            State::Killed { since, has_warned } => {
-                if !has_warned && now.since(since) >= DEAD_WITHIN {
-                    say!(
-                        "--at-most is over, but a process of the job outlives KILL, so the lock is kept. \
-                         It may belong to another user, or wait for a disk"
-                    );
-                    self.state = State::Killed {
-                        since,
-                        has_warned: true,
-                    };
-                }
-                Some(Step::Kill)
-            }
+            State::Killed => Some(Step::Kill),
             State::Running { .. } | State::Terminated { .. } => None,
         }
     }
@@ -73,16 +57,14 @@ impl TimeLimit {
         let how = match self.state {
             State::Running { .. } => return None,
             State::Terminated { .. } => "ended",
-            State::Killed { .. } => "killed",
+            State::Killed => "killed",
         };
         Some(format!(
-            "the command was {how}, because it still ran after --at-most {:?}",
+            "the job was {how}, because it still ran after --at-most {:?}",
             self.at_most
         ))
     }
 }
-
-const DEAD_WITHIN: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,8 @@
 //! `hold` as a wrapper: scripts give the same results as without it, or as under flock. `rows.py` has the table.
 //! The tests in this file are about what only `hold` does.
 
+use std::io::{BufRead, BufReader};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -11,6 +13,7 @@ use crate::harness::pages;
 use crate::harness::processes::{is_alive, is_stopped, send_signal};
 use crate::harness::programs::python;
 use crate::harness::redis::Server;
+use crate::harness::skips::{skip, skip_without_namespaces};
 
 #[test]
 fn scripts_end_as_they_do_bare_or_under_flock_unless_the_manual_says_why_not() {
@@ -120,6 +123,87 @@ fn an_ignored_signal_does_not_end_the_wait_for_the_lock() {
     signal(&waiting, libc::SIGWINCH);
     server.client().ask("DEL nightly");
     assert_eq!(waiting.wait().unwrap().code(), Some(4));
+}
+
+#[test]
+fn a_process_that_outlives_a_signal_is_named() {
+    let folder = tempfile::tempdir().unwrap();
+    let script = "(trap '' TERM; exec sh -c 'echo $$ > began; exec sleep 300') & wait";
+    let mut command = hold("exec:echo 7", &[], script);
+    let mut held = command
+        .current_dir(folder.path())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let worker = text_of(&folder.path().join("began"));
+    signal(&held, libc::SIGTERM);
+    let said = BufReader::new(held.stderr.take().unwrap()).lines().next();
+    send_signal(worker.parse().unwrap(), libc::SIGKILL);
+    assert_eq!(held.wait().unwrap().code(), Some(128 + 15));
+    let said = said.unwrap().unwrap();
+    assert!(
+        said.ends_with(&format!("process {worker} running: the lock is kept")),
+        "{said}"
+    );
+}
+
+/// The job's shell stands for sudo: `hold` may signal it, but not its child.
+#[test]
+fn a_lost_lock_ends_another_users_process_through_its_parent_or_names_it() {
+    const AS_OTHER: &str = "setpriv --reuid=4001";
+    if !Command::new("/bin/true")
+        .uid(4001)
+        .status()
+        .is_ok_and(|ended| ended.success())
+    {
+        return skip("only root can start a process as another user");
+    }
+    for trap in [format!("{AS_OTHER} kill $!"), String::new()] {
+        let (server, folder) = (Server::start(), tempfile::tempdir().unwrap());
+        let script = format!("trap '{trap}' TERM; {AS_OTHER} sh -c 'echo $$; exec sleep 300' > began & wait");
+        let job = hold(&nightly(&server), &["--ttl", SHORT_TTL], &script);
+        let mut held = Command::new(installed("/usr/bin/setpriv"))
+            .args(["--bounding-set=-kill".as_ref(), job.get_program()])
+            .args(job.get_args())
+            .current_dir(folder.path())
+            .stderr(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let foreign = text_of(&folder.path().join("began"));
+        server.client().ask("DEL nightly");
+        let mut said = BufReader::new(held.stderr.take().unwrap()).lines();
+        let is_named = said.any(|line| {
+            line.unwrap()
+                .contains(&format!("process {foreign} of the job outlives KILL"))
+        });
+        if is_named {
+            send_signal(foreign.parse().unwrap(), libc::SIGKILL);
+        }
+        assert_eq!(
+            (held.wait().unwrap().code(), is_named),
+            (Some(76), trap.is_empty())
+        );
+    }
+}
+
+#[test]
+fn without_a_proc_of_its_own_hold_refuses_and_does_not_hang() {
+    let in_namespace = |job: &Command| {
+        let mut unshare = Command::new("unshare");
+        unshare
+            .args(["-rpf", "--kill-child"])
+            .arg(job.get_program())
+            .args(job.get_args());
+        run(unshare)
+    };
+    if in_namespace(&Command::new("true")).0 != 0 {
+        return skip_without_namespaces("unshare -rpf");
+    }
+    let (code, printed) = in_namespace(&hold("exec:echo 7", &[], "true"));
+    assert!(
+        code == 125 && printed.contains("--mount-proc"),
+        "{code}: {printed}"
+    );
 }
 
 // ---- `--signals command`

@@ -114,22 +114,25 @@ CHILDREN = [
 ]
 
 
-def send(number, to_group, run, pipes=0):
+def send(number, to_group, run):
     run.wait_for("script", "worker")
-    if pipes and run.is_hold:
-        run.wait_for_pipes(pipes)
+    if run.is_hold and run.has_terminal:
+        # `hold` starts it just after the job.
+        run.child_named("cat")
     run.send(number, to_group)
 
 
-def kill_hold(run):
-    send(signal.SIGKILL, False, run, 3 if run.has_terminal else 0)
+def kill_after_look(to_group, run):
+    run.wait_for("script", "worker")
+    run.let_hold_look()
+    run.send(signal.SIGKILL, to_group)
 
 
 def send_while_wrapper_sleeps(run):
     """A shell would take two quick signals for one."""
     run.wait_for("script")
+    run.let_hold_look()
     if run.is_hold:
-        run.wait_for_pipes(2)
         run.send(signal.SIGSTOP)
     run.send(signal.SIGUSR1, to_group=True)
     if run.has_terminal:
@@ -160,7 +163,16 @@ GROUPS = [
         "timeout 600 sh stay worker & set -- script; . ./stay",
         "worker runs, code 137",
         {HOLD: "code 137"},
-        partial(send, signal.SIGKILL, True, pipes=3),
+        partial(kill_after_look, True),
+        (DIES_WITH_HOLD,),
+    ),
+    Row(
+        "KILL to the group, with a worker in another session",
+        SUPERVISED,
+        f"setsid sh stay worker & {STAYS}",
+        "worker runs, code 137",
+        {HOLD: "code 137"},
+        partial(kill_after_look, True),
         (DIES_WITH_HOLD,),
     ),
     Row(
@@ -169,7 +181,7 @@ GROUPS = [
         WITH_WORKER,
         "worker runs, code 137",
         {FLOCK: "script runs, worker runs, code 137", HOLD: "code 137"},
-        kill_hold,
+        partial(kill_after_look, False),
         (DIES_WITH_HOLD,),
     ),
     Row(
@@ -178,7 +190,7 @@ GROUPS = [
         WITH_WORKER,
         "caller runs, worker runs",
         {FLOCK: "caller runs, script runs, worker runs", HOLD: "caller runs"},
-        kill_hold,
+        partial(kill_after_look, False),
         (DIES_WITH_HOLD,),
     ),
     Row(
@@ -205,6 +217,14 @@ GROUPS = [
         "script trap, script trap, script runs",
         act=send_while_wrapper_sleeps,
         ways=(BARE, FLOCK_F, HOLD, COMMAND),
+    ),
+    Row(
+        "the manual's tee outlives TERM",
+        IN_GROUP("$W bash job"),
+        f"exec > >(trap '' TERM INT; echo $BASHPID > worker.pid; tee -a log); trap 'sleep 0.2; echo cleaned' EXIT; {STAYS}",
+        "cleaned, code 143",
+        act=partial(send, signal.SIGTERM, False),
+        ways=(BARE, HOLD),
     ),
     Row(
         "a signal to another process swallows no later one",
@@ -327,6 +347,12 @@ def stop_and_go_on(run):
     run.type("go\n")
 
 
+def interrupt_known_worker(run):
+    run.wait_for("script", "worker")
+    run.let_hold_look()
+    run.type("\x03")
+
+
 def hang_up(run):
     run.wait_for("script", "worker")
     run.hang_up()
@@ -359,6 +385,15 @@ AT_TERMINAL = [
         "",
         act=partial(press, "\x03"),
         ways=(BARE, FLOCK, HOLD, COMMAND),
+    ),
+    Row(
+        "Ctrl-C ends the parent of a worker in another session, as with su -c",
+        "$W sh -c 'echo $PPID > wrapper; . ./job'",
+        f"env --default-signal setsid sh stay worker & {STAYS}",
+        "worker runs",
+        {HOLD: ""},
+        interrupt_known_worker,
+        (TO_EACH_PROCESS,),
     ),
     Row("Ctrl-Z", IN_FOREGROUND, WITH_WORKER, "code 148, script is stopped, worker is stopped", act=partial(press, "\x1a")),
     Row("Ctrl-Z, and fg", f"{IN_FOREGROUND}; read -r _; fg", WITH_WORKER, "code 148, script runs, worker runs", act=stop_and_go_on),

@@ -61,14 +61,11 @@ class Run:
     def wait_for_log(self, line):
         wait_until(line, lambda: line in self.text("log").splitlines(), PATIENCE, 0.02)
 
-    def wait_for_pipes(self, count):
-        """Until `hold` has seen its job. It has a pipe with O_ASYNC for the command, and one for each group or process."""
-
-        def ends():
-            files = Path(f"/proc/{self.id_in('wrapper')}/fdinfo").iterdir()
-            return sum(int(file.read_text().split()[3], 8) & os.O_ASYNC != 0 for file in files)
-
-        wait_until("the pipes of hold", lambda: ends() >= 2 * count, PATIENCE, 0.02, (OSError,))
+    def let_hold_look(self):
+        """`hold` looks at its job five times a second, and after each signal. This one is harmless."""
+        if self.is_hold:
+            self.send(signal.SIGWINCH)
+            self.wait_until_taken()
 
     def wait_until_taken(self):
         """Until the wrapper has no pending signal. The kernel would merge a further one with it."""
