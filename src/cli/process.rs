@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use rustix::process::{Signal, getppid, set_parent_process_death_signal};
+use rustix::process::{Signal, getppid, set_parent_process_death_signal, setsid};
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
 
@@ -29,11 +29,13 @@ pub fn this_program() -> Result<Command, Failed> {
 /// Starts a process. It is killed when its [`Child`] is dropped, and when this process dies.
 pub fn start(command: &mut Command) -> Result<Child, Failed> {
     let parent = rustix::process::getpid();
-    // In a group of its own, Ctrl-C in the terminal doesn't reach it: the parent ends its processes itself.
-    command.process_group(0).kill_on_drop(true);
+    command.kill_on_drop(true);
     // SAFETY: between fork and exec only system calls are made, and nothing is allocated.
     unsafe {
         command.pre_exec(move || {
+            // Without the terminal, Ctrl-C doesn't reach it: the parent ends its processes itself. And a job of `hold`
+            // then has its own process group.
+            setsid()?;
             set_parent_process_death_signal(Some(Signal::KILL))?;
             // If the parent died before the call above, no signal will come.
             match getppid() == Some(parent) {

@@ -184,6 +184,21 @@ fn what_is_printed_into_a_pipe_is_plain_and_fits_80_columns() {
     assert_eq!(wide, Vec::<&str>::new());
 }
 
+/// At a terminal, the script under `hold` would have no process group that the demo can freeze.
+#[test]
+fn the_processes_of_the_demo_leave_its_terminal() {
+    let mut run = Run::start(&["--without-gate"]);
+    let mut stdout = run.stdout();
+    read_until(&mut stdout, "is stopped");
+    let demo = run.child.id();
+    let children = std::fs::read_to_string(format!("/proc/{demo}/task/{demo}/children")).unwrap();
+    let store: i32 = children.split(' ').next().unwrap().parse().unwrap();
+    // SAFETY: no memory is involved.
+    assert_eq!(unsafe { libc::getsid(store) }, store);
+    run.signal(libc::SIGINT);
+    run.end();
+}
+
 #[test]
 fn an_interrupted_demo_ends_its_stopped_worker_and_removes_its_files() {
     let mut run = Run::start(&["--without-gate"]);
