@@ -11,6 +11,7 @@ use crate::harness::gate::{
     Conn, Gate, RULE, Reply, Setup, Stub, ask, fences, program, rule_with, start_with, wait_until,
 };
 use crate::harness::locks::{Consul, Database, Kind, PASSWORD, Service};
+use crate::harness::poll::poll;
 use crate::harness::redis::{Server, written};
 use crate::http::standby::port_of;
 use crate::locks::services::{Holder, Lock};
@@ -395,9 +396,10 @@ fn is_explained(gate: &Gate, folder: &str, token: impl ToString) -> bool {
 }
 
 #[track_caller]
+/// A restarted ZooKeeper listens long before it serves, and the gate's first attempt may have to time out.
 fn wait_for_alarm(gate: &Gate, is_on: bool) {
-    wait_until("the metric", || {
-        (gate.metric("fencegate_lock_service_went_back", &["jobs"]) > 0.0) == is_on
+    poll("the metric", Duration::from_secs(90), || {
+        ((gate.metric("fencegate_lock_service_went_back", &["jobs"]) > 0.0) == is_on).then_some(())
     });
 }
 

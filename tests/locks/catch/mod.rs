@@ -184,10 +184,12 @@ fn a_gate_that_is_silent_or_dies_fails_a_job_that_hides_it() {
 fn a_connection_waits_while_hold_is_paused_and_fails_after_its_end() {
     let node = echo();
     let (_gate, catch) = gate_for(&[node.port]);
-    let script = format!(
-        "(echo ready; while read line; do job plain {} && echo done || echo failed; done); true",
+    // Only a daemon outlives a killed `hold`.
+    let daemon = format!(
+        "echo ready; while read line; do timeout 60 python3 -c \"$JOB\" plain {} && echo done || echo failed; done",
         node.port
     );
+    let script = format!("setsid -f sh -c '{daemon}'; exec sleep 300");
     let mut command = hold(1, &catch, &script);
     let mut child = command
         .stdin(Stdio::piped())
