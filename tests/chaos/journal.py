@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from network import Host
 from process import Failure
-from records import Error, Handover, Job, Outcome, Request, Reset
+from records import Error, Handover, Job, Outcome, Pipeline, Request, Reset
 from stores.store import Client, Refusal, Resources, Store, StoreError
 
 
@@ -56,6 +56,7 @@ class Journal:
         self.forgotten: dict[Process, int] = {}
         self.jobs: list[Job] = []
         self.handovers: list[Handover] = []
+        self.pipelines: list[Pipeline] = []
         # The episodes that have run to their end, by their kind and their store.
         self.episodes: Counter[tuple[str, str]] = Counter()
         self._tokens = itertools.count(1)
@@ -90,18 +91,22 @@ class Line:
 
     async def send(self, timeout: float, reads: bool = False, pause: float = 0) -> Request:
         """Sends a write, or a read. Only a holder of one resource can read."""
+        request = self.note_request(reads)
+        await attempt(request, self._exchange(request, pause), timeout + pause)
+        if request.outcome is Outcome.DONE:
+            for resource in request.resources:
+                self.journal.locks[resource].note_answer(request.token, request.ended)
+        else:
+            self.close()
+        return request
+
+    def note_request(self, reads: bool = False) -> Request:
         holder, requests = self.holder, self.journal.requests
         number, resources = len(requests) + 1, holder.resources
         request = Request(number, holder.store.name, self.gate.name, resources, holder.token, not reads, time.time())
         requests[request.id] = request
         for resource in resources:
             self.journal.locks[resource].gate = self.gate
-        await attempt(request, self._exchange(request, pause), timeout + pause)
-        if request.outcome is Outcome.DONE:
-            for resource in resources:
-                self.journal.locks[resource].note_answer(holder.token, request.ended)
-        else:
-            self.close()
         return request
 
     def move(self, gate: Host) -> None:

@@ -59,6 +59,34 @@ class Request:
         return f"{kind} {self.id} (token {self.token}, through {self.gate} to {self.store}, {self.outcome.value})"
 
 
+@dataclass
+class Pipeline:
+    """Writes that a holder has sent without waiting for their answers."""
+
+    store: str
+    writes: list[Request]
+    # It has large reads between its writes, and its holder reads no reply before it has sent everything.
+    is_unread: bool = False
+    # How many of the writes the store has answered without an error. In a transaction, that doesn't acknowledge them.
+    accepted: int = 0
+    successor_came: float = math.inf
+    ended: float = 0.0
+
+    @property
+    def is_acknowledged(self) -> bool:
+        return all(write.outcome is Outcome.DONE for write in self.writes)
+
+    @property
+    def was_hit(self) -> bool:
+        """A new holder has come meanwhile, and the store has run only the first part. A fault can look the same."""
+        return self.successor_came < self.ended and 0 < self.accepted < len(self.writes)
+
+    def __str__(self) -> str:
+        times = f"{self.writes[0].sent:.3f} {self.ended:.3f}"
+        counts = f"{len(self.writes)} writes{', unread' * self.is_unread}, {self.accepted} accepted{', hit' * self.was_hit}"
+        return f"{times} {counts}, up to {self.writes[-1]}"
+
+
 class Habit(Enum):
     """What a job does after an error."""
 

@@ -73,15 +73,14 @@ class Relay:
         await taking
 
     async def take(self, from_gate: StreamReader, to_gate: StreamWriter, pieces: asyncio.Queue[Piece | None]) -> None:
-        write = None
+        writes: list[bytes] = []
         with suppress(OSError):
             keep_alive(to_gate)
             address = _address(to_gate)
             while data := await from_gate.read(1 << 16):
-                if found := WRITE_ID.findall(data):
-                    write = int(found[-1])
-                if write is not None:
-                    print(write, f"{self.looked:.3f}", file=self.arrivals)
+                writes = WRITE_ID.findall(data) or writes[-1:]
+                for write in writes:
+                    print(int(write), f"{self.looked:.3f}", file=self.arrivals)
                 mode = self.modes.get(address, "calm") if TAKES_EFFECT.search(data) else None
                 pieces.put_nowait(Piece(data, self.looked, time.time() + max(delay(mode), self.delays.get(address, 0))))
                 if mode == "lose" and random.random() < 0.5:

@@ -64,6 +64,7 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
         ("logins of gates at etcd", sum(member.logins() for member in world.etcd.members), world.etcd.has_logins),
         (f"acknowledged writes through a gate of {OLD_VERSION}", old, all_serve and bool(world.old)),
         *((f"the same through this build with version: {version}", versions[version], all_serve) for version in (1, 2)),
+        *(row for store in world.stores if store.has_pipelines for row in _pipelines(journal, store.name)),
     ]
 
 
@@ -102,6 +103,7 @@ def note(journal: Journal, orders: dict[str, Order], findings: list[Finding]) ->
         for job in journal.jobs:
             print(f"{job.began:.3f} {job.ended:.3f} {job}", file=file)
             print(*(f"{write} {write.detail}" for write in job.writes), job.printed, sep="\n", file=file)
+    (LOGS / "pipelines.log").write_text("".join(f"{pipeline}\n" for pipeline in journal.pipelines))
     (LOGS / "resets.log").write_text("".join(f"{reset}\n" for reset in journal.resets))
     (LOGS / "findings.log").write_text("".join(f"{finding.kind.value}: {finding.text}\n" for finding in findings))
 
@@ -116,6 +118,21 @@ def keep_logs(folder: Path, seed: int) -> None:
 
 def _fenced_writes(journal: Journal) -> list[Request]:
     return [request for request in journal.requests.values() if request.is_write and request.work is Work.FENCED]
+
+
+def _pipelines(journal: Journal, store: str) -> list[tuple[str, int, bool]]:
+    sent = [pipeline for pipeline in journal.pipelines if pipeline.store == store]
+    unread = [pipeline for pipeline in sent if pipeline.is_unread]
+    rows = [
+        (f"pipelines to {store}", len(sent), True),
+        (f"writes in pipelines to {store}", sum(len(pipeline.writes) for pipeline in sent), True),
+        (f"pipelines to {store} that were acknowledged as a whole", sum(one.is_acknowledged for one in sent), False),
+        (f"pipelines to {store} that a take-over has hit in the middle", sum(one.was_hit for one in sent), True),
+    ]
+    if unread:
+        rows.append((f"pipelines to {store} with large unread replies", len(unread), False))
+        rows.append(("the same, hit in the middle", sum(one.was_hit for one in unread), False))
+    return rows
 
 
 def _answers(world: World, counts: dict[str, dict[str, int]]) -> list[str]:

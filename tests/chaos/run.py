@@ -1,9 +1,9 @@
 """Tries to break three gates on three members of etcd, in front of real stores. `.ci/chaos` starts this.
 
 sandbox, network, etcd, gates, stores/ and the relays are the servers, and world is all of them. holders, short_locks,
-writers and held_jobs are the load. faults is what goes wrong, and schedule says when. episodes/ aims faults and changes
-at single writes. recovery and health are the calm periods in between. checker and answers judge the stores' order of
-writes, the waits and the exit codes, and trial is one run.
+pipelines, writers and held_jobs are the load. faults is what goes wrong, and schedule says when. episodes/ aims faults
+and changes at single writes. recovery and health are the calm periods in between. checker and answers judge the stores'
+order of writes, the waits and the exit codes, and trial is one run.
 """
 
 import json

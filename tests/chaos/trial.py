@@ -14,6 +14,7 @@ from signal import SIGKILL, SIGTERM
 import answers
 import checker
 import health
+import pipelines
 import report
 import sandbox
 import writers
@@ -169,6 +170,7 @@ class Trial:
                 loads.append(tasks.create_task(self.jobs.work(seed)))
                 if self.options.seconds >= FULL_RUN:
                     loads.append(tasks.create_task(self.episodes.work()))
+                    loads.append(tasks.create_task(pipelines.work(self.world, self.journal, seed)))
             await self.schedule.inflict(seconds, last_fault)
             for load in loads:
                 load.cancel()

@@ -40,7 +40,7 @@ class MysqlClient(SqlClient):
         has_token = self.token and self.scope == "session"
         attributes = _counted(b"fencing_token") + _counted(b"%d" % self.token) if has_token else b""
         login = f"{self.user}\0\0chaos\0mysql_native_password\0".encode()
-        self._send(1, struct.pack("<IIB23x", CAPABILITIES, 1 << 24, 45) + login + _counted(attributes))
+        self.send(_framed(1, struct.pack("<IIB23x", CAPABILITIES, 1 << 24, 45) + login + _counted(attributes)))
         await self._packet()
 
     def present(self) -> str:
@@ -62,14 +62,18 @@ class MysqlClient(SqlClient):
         return await super().finish(statement, 0)
 
     async def query(self, text: str) -> list[list[str]]:
-        self._send(0, b"\x03" + text.encode())
+        self.send(self.encode(text))
+        return await self.result()
+
+    @staticmethod
+    def encode(text: str) -> bytes:
+        return _framed(0, b"\x03" + text.encode())
+
+    async def result(self) -> list[list[str]]:
         if (await self._packet())[0] == OK:
             return []
         await self._packets()
         return [_values(row) for row in await self._packets()]
-
-    def _send(self, sequence: int, body: bytes) -> None:
-        self.send(len(body).to_bytes(3, "little") + bytes([sequence]) + body)
 
     async def _packets(self) -> list[bytes]:
         packets = []
@@ -89,6 +93,7 @@ class Mysql(SqlStore):
     name = "mysql"
     programs = ("mariadb-install-db", "mariadbd")
     port = 3307
+    has_pipelines = True
     client_kind = MysqlClient
     token_source = ("connection_attribute", "fencing_token")
     resource_source = ("connection_attribute", "fencing_resource")
@@ -108,6 +113,10 @@ class Mysql(SqlStore):
         # Each start runs this file.
         first.write_text("")
         await self.administer(*SCHEMA, *LATCH, self.counters())
+
+
+def _framed(sequence: int, body: bytes) -> bytes:
+    return len(body).to_bytes(3, "little") + bytes([sequence]) + body
 
 
 def _counted(text: bytes) -> bytes:

@@ -33,6 +33,9 @@ SETTINGS = {
     # A rewrite has a process of its own, which would outlive a kill.
     "auto-aof-rewrite-percentage": 0,
 }
+# A large value, which belongs to the resource of the pipelines.
+FILLER = "redis_piped_filler"
+FILLER_BYTES = 40_000
 
 
 class PlainClient(Client):
@@ -52,10 +55,15 @@ class PlainClient(Client):
 
     async def run(self, *commands: str) -> Any:
         """The last reply."""
-        self.send("".join(map(_encode, commands)).encode())
-        return [await self._reply() for _ in commands][-1]
+        self.send(b"".join(map(self.encode, commands)))
+        return [await self.reply() for _ in commands][-1]
 
-    async def _reply(self) -> Any:
+    @staticmethod
+    def encode(command: str) -> bytes:
+        words = command.split()
+        return (f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)).encode()
+
+    async def reply(self) -> Any:
         line = (await self.reader.readuntil(b"\r\n")).decode()
         kind, text = line[0], line[1:-2]
         if kind == "-":
@@ -63,7 +71,7 @@ class PlainClient(Client):
                 raise Failure(text)
             raise (Refusal if "FENCED" in text else StoreError)(text)
         if kind == "*":
-            return [await self._reply() for _ in range(int(text))]
+            return [await self.reply() for _ in range(int(text))]
         if kind == "$":
             return (await self.reader.readexactly(int(text) + 2))[:-2].decode()
         return text
@@ -97,8 +105,16 @@ class Redis(Store):
     lowered = "redis_lowered/"
     families: ClassVar[tuple[str, ...]] = ("redis_orders/", lowered)
     has_pool = True
+    has_pipelines = True
     scopes: ClassVar[tuple[str, ...]] = SCOPES
     gives_proof = True
+
+    async def start(self) -> None:
+        await super().start()
+        if self.has_pipelines:
+            with closing(PlainClient(self.host.address, SERVER_PORT, (), 0)) as client:
+                await client.open()
+                await client.run(f"SET {FILLER} {'x' * FILLER_BYTES}")
 
     async def start_server(self) -> None:
         folder = DATA / self.name
@@ -126,7 +142,7 @@ class Redis(Store):
         rules = [
             {
                 "name": resource,
-                "match": {"keys": resource},
+                "match": {"keys": f"{resource}*" if resource == self.piped else resource},
                 "scope": "transaction" if resource == self.busy[1] else "session",
             }
             | fences((resource,), {"connection": True})
@@ -156,6 +172,7 @@ class Tcp(Redis):
     port = 7100
     lowered = ""
     families = ()
+    has_pipelines = False
     scopes = (SESSION,)
     gives_proof = False
 
@@ -194,8 +211,3 @@ class Tcp(Redis):
 
     def via(self, port: int) -> str:
         return f"tcp://127.0.0.1:{port}/{self.data[Work.JOB]}"
-
-
-def _encode(command: str) -> str:
-    words = command.split()
-    return f"*{len(words)}\r\n" + "".join(f"${len(word)}\r\n{word}\r\n" for word in words)

@@ -50,13 +50,18 @@ class SqlClient(Client):
         return int((await self._run(f"SELECT places FROM counters WHERE resource = '{self.resources[0]}'", 0))[0][0])
 
     async def _run(self, statement: str, pause: float) -> list[list[str]]:
-        presents = self.scope == "transaction" and self.token
-        if not presents and not pause:
+        if not self._presents() and not pause:
             return await self.query(statement)
-        await self.query("BEGIN")
-        if presents:
-            await self.query(self.present())
+        await self.begin()
         return await self.finish(statement, pause)
+
+    def _presents(self) -> bool:
+        return self.scope == "transaction" and bool(self.token)
+
+    async def begin(self) -> None:
+        await self.query("BEGIN")
+        if self._presents():
+            await self.query(self.present())
 
     async def finish(self, statement: str, pause: float) -> list[list[str]]:
         """Runs the statement in the open transaction, and commits it."""

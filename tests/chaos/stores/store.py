@@ -82,6 +82,8 @@ class Store(ABC):
     lowered: ClassVar[str] = ""
     # Whether one connection can serve all of them.
     has_pool: ClassVar[bool] = False
+    # Whether holders send long pipelines to it. These have a resource of their own.
+    has_pipelines: ClassVar[bool] = False
     scopes: ClassVar[tuple[str, ...]] = (SESSION,)
     gives_proof: ClassVar[bool] = False
     # The keys of `upstream` that give a gate its own user.
@@ -100,7 +102,8 @@ class Store(ABC):
         self.steady = f"{self.name}_steady"
         # The resource of long statements, if the store has such.
         self.slow: Resources = ()
-        self.resources = (*self.busy, self.rare, self.steady, SHARED)
+        self.piped = f"{self.name}_piped"
+        self.resources = (*self.busy, self.rare, self.steady, SHARED, *([self.piped] if self.has_pipelines else []))
         # The file, key or rows of each other kind of work.
         self.data = {work: f"{self.name}_{work.value}" for work in Work if work is not Work.FENCED}
         self.short_lived: list[str] = []
