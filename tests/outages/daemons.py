@@ -10,6 +10,16 @@ from harness import free_port, is_healthy, listens, start_server, wait_until
 from setting import DATA, PATIENCE
 
 FENCEGATE = os.environ.get("FENCEGATE_BIN")
+NGINX = """
+daemon off; master_process off; pid nginx.pid;
+events { worker_connections 1000; }
+http {
+    access_log off;
+    client_body_temp_path temp; proxy_temp_path temp; fastcgi_temp_path temp; uwsgi_temp_path temp; scgi_temp_path temp;
+    client_max_body_size 0; create_full_put_path on;
+    server { listen 127.0.0.1:PORT; root objects; dav_methods PUT; location /lake/large { limit_rate 4k; } }
+}
+"""
 
 
 class Daemon:
@@ -93,6 +103,14 @@ class EtcdMember(Daemon):
         with urlopen(f"{self.url}/v3/maintenance/status", b"{}", PATIENCE) as answer:
             status = json.load(answer)
         return status.get("leader") == status["header"]["member_id"]
+
+
+def start_nginx():
+    """It keeps what it gets by PUT in the folder `objects`. Returns its port."""
+    port = free_port()
+    (DATA / "nginx.conf").write_text(NGINX.replace("PORT", str(port)))
+    Daemon("nginx", ["nginx", "-p", DATA, "-c", "nginx.conf", "-e", "stderr"], lambda: listens(port)).start()
+    return port
 
 
 def start_etcd(size=1):

@@ -55,11 +55,11 @@ class Job:
 
 
 class AnsweringJob(Job):
-    """After each write, it prints `done|ID`, or `done|ID|KIND|TEXT` for an error."""
+    """After each write, it prints `done|ID`, or `done|ID|KIND|TEXT` for an error. A worker prints `begun|ID` before it."""
 
     def __init__(self, *arguments):
         super().__init__(*arguments)
-        self.answers, self.is_silent = {}, False
+        self.begun, self.answers, self.is_silent = [], {}, False
         self.changed = threading.Condition()
         threading.Thread(target=self.listen, daemon=True).start()
 
@@ -76,6 +76,8 @@ class AnsweringJob(Job):
     def listen(self):
         for line in self.process.stdout:
             self.log.write(line)
+            if line.startswith(b"begun|"):
+                self.begun.append(line.decode().rstrip().removeprefix("begun|"))
             if line.startswith(b"done|"):
                 _, write_id, *error = line.decode().rstrip().split("|", 3)
                 with self.changed:

@@ -1,11 +1,15 @@
-"""The job of the Python workers."""
+"""The job of the Python workers. It lasts while the file `keep-busy` exists."""
 
 import os
+import time
 
 from redis import Redis, RedisError
 
 
 def write(write_id):
+    os.write(1, f"\nbegun|{write_id}\n".encode())
+    while os.path.exists("keep-busy"):
+        time.sleep(0.05)
     failure = ""
     try:
         with Redis.from_url(os.environ["URL"]) as connection:

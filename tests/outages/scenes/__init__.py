@@ -4,7 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
-from . import burst, pools, restarts, workers
+from . import burst, busy, pools, restarts, workers
 
 
 class Scene(NamedTuple):
@@ -19,15 +19,22 @@ LONG_JOBS = [
     ("dump", "a holder's dump", restarts.under_dump),
     ("backup", "a backup", restarts.under_backup),
 ]
+BUSY_JOBS = [
+    ("redis", "a busy job of Redis", busy.under_redis_job),
+    ("sessions", "sessions that overlap", busy.under_sessions),
+    ("uploads", "uploads that overlap", busy.under_uploads),
+]
 SCENES = {
     "workers-redis-restarts": Scene(f"Redis restarts, and is down for {workers.DOWN_SECONDS} s", workers.redis_restarts),
     "workers-gate-restarts": Scene("The only gate restarts; HAProxy reloads", workers.gate_restarts),
+    "workers-in-jobs": Scene("The only gate restarts inside the workers' jobs; HAProxy reloads", workers.gate_restarts_in_jobs),
     "mysql-down": Scene(f"MariaDB is down for {pools.MYSQL_DOWN_SECONDS} s", pools.mysql_is_down),
     **{
         f"{job}-{front}": Scene(f"{event} under {work}; HAProxy reloads", partial(play, gates=gates))
         for front, event, gates in RESTARTS
         for job, work, play in LONG_JOBS
     },
+    **{f"busy-{job}": Scene(f"The only gate restarts under {work}; HAProxy reloads", play) for job, work, play in BUSY_JOBS},
     "between-connections": Scene("The only gate restarts between two connections; HAProxy reloads", restarts.between_connections),
     "etcd-away": Scene(f"etcd is away for {pools.AWAY_SECONDS} s", pools.etcd_is_away),
     "etcd-lost-by-one": Scene(f"One of two gates loses etcd for {pools.LOST_SECONDS} s", pools.one_gate_loses_etcd),

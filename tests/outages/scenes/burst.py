@@ -11,23 +11,14 @@ from http.client import HTTPConnection
 import boto3
 import fronts
 import load
-from daemons import Daemon, Haproxy
-from harness import free_port, listens
+from daemons import Haproxy, start_nginx
+from harness import free_port
 from setting import DATA, PATIENCE
 from stage import NEWER_TOKEN
 
 READERS = 400
 ACCEPTS_A_SECOND = 40
 BUCKET = DATA / "objects/lake"
-NGINX = """
-daemon off; master_process off; pid nginx.pid;
-events { worker_connections 1000; }
-http {
-    access_log off;
-    client_body_temp_path temp; proxy_temp_path temp; fastcgi_temp_path temp; uwsgi_temp_path temp; scgi_temp_path temp;
-    server { listen 127.0.0.1:PORT; root objects; dav_methods PUT; location /lake/large { limit_rate 4k; } }
-}
-"""
 RULE = {"name": "lake", "match": {"path": "/lake/{*key}"}, "resource": "lake", "token": {"header": "Fencing-Token"}}
 
 
@@ -54,11 +45,9 @@ def readers_come(stage):
 
 
 def start_store():
-    port, slow_port = free_port(), free_port()
+    port, slow_port = start_nginx(), free_port()
     BUCKET.mkdir(parents=True)
     (BUCKET / "large").write_bytes(bytes(1 << 20))
-    (DATA / "nginx.conf").write_text(NGINX.replace("PORT", str(port)))
-    Daemon("nginx", ["nginx", "-p", DATA, "-c", "nginx.conf", "-e", "stderr"], lambda: listens(port)).start()
     Haproxy.relay("slow-accepts", {slow_port: port}, f"rate-limit sessions {ACCEPTS_A_SECOND}")
     return f"http://127.0.0.1:{slow_port}"
 

@@ -2,6 +2,7 @@
 
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from functools import partial
 
 import fronts
@@ -101,21 +102,28 @@ class Shop:
         self.stage.check_store(self.database.written(), [self.new_holders])
 
     def restart_under(self, client, steps, seconds):
-        stage = self.stage
-        client.attempt()
-        self.front.complete()
         self.database.add_user("other")
-        self.new_holders = stage.client("new holders of another lock", lambda key: self.write("other", key, key)).start(0.3)
-        with stage.event(), ThreadPoolExecutor() as threads:
-            restart = threads.submit(self.front.restart)
+        with restarting_under(self.stage, self.front, client, lambda key: self.write("other", key, key), seconds) as others:
+            self.new_holders = others
             for _ in range(steps):
                 time.sleep(seconds / steps)
                 client.attempt()
-            has_served_others = self.new_holders.acknowledged(stage.began + seconds / 2)
-            client.program.finish()
-            restart.result()
-        stage.must_have_no_errors([client])
-        stage.must(has_served_others, "no new holder has got in while the stop waited")
+
+
+@contextmanager
+def restarting_under(stage, front, client, write_as_new_holder, seconds):
+    """The block drives the job for so many seconds, and then the job ends. Gives the client of the new holders."""
+    client.attempt()
+    front.complete()
+    new_holders = stage.client("new holders of another lock", write_as_new_holder).start(0.3)
+    with stage.event(), ThreadPoolExecutor() as threads:
+        restart = threads.submit(front.restart)
+        yield new_holders
+        has_served_others = new_holders.acknowledged(stage.began + seconds / 2)
+        client.program.finish()
+        restart.result()
+    stage.must_have_no_errors([client])
+    stage.must(has_served_others, "no new holder has got in while the stop waited")
 
 
 def send_insert(job, write_id):

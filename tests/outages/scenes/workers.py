@@ -1,7 +1,8 @@
 """Redis or the gate restarts under the workers of Celery, RQ and BullMQ.
 
-An attempt is a job, which a producer adds at Redis itself. The workers are waiting for a job when their connections end.
-Inside a job, a worker's fate would depend on the moment, also without a gate. A holder with redis-py writes all the time.
+An attempt is a job, which a producer adds at Redis itself. When their connections end, the workers are waiting for a
+job, or are in the middle of one. During its own bookkeeping, a worker's fate would depend on the moment, also without a
+gate. A holder with redis-py writes all the time.
 """
 
 import signal
@@ -16,12 +17,15 @@ import redis
 from daemons import Daemon, start_etcd
 from harness import free_port, listens, wait_until
 from jobs import CLIENTS, AnsweringJob, Job
-from setting import PATIENCE
+from setting import DATA, PATIENCE
 from stage import NEWER_TOKEN
 
 DOWN_SECONDS = 5
 JOB_PAUSE = 1
 JOB_SECONDS_MAX = 60
+# One job runs, and the others wait in the queue.
+JOBS_AT_ONCE = 3
+KEEP_BUSY = DATA / "keep-busy"
 LIBRARIES = {
     "Celery": [sys.executable, CLIENTS / "celery_queue.py"],
     "RQ": [sys.executable, CLIENTS / "rq_queue.py"],
@@ -46,10 +50,23 @@ def gate_restarts(stage):
         with queues.front.restarting():
             queues.add_jobs()
     queues.check()
-    # redis-py repeats a write whose reply the gate has not delivered.
-    counts = Counter(queues.written())
-    twice = [write_id for write_id in queues.holder.acknowledged() if counts[write_id] > 1]
-    stage.must(not twice, f"these writes have landed twice: {twice}")
+    queues.check_repetitions()
+
+
+def gate_restarts_in_jobs(stage):
+    queues = Queues(stage)
+    with stage.event():
+        queues.run_empty()
+        KEEP_BUSY.touch()
+        for worker in queues.workers:
+            # Celery 5.7 dies if a connection is refused while it has prefetched jobs, also without a gate.
+            worker.start(JOB_PAUSE, 1 if worker.name == "Celery" else JOBS_AT_ONCE)
+        wait_until("busy workers", lambda: all(is_in_job(worker.program) for worker in queues.workers), PATIENCE)
+        queues.front.restart()
+        KEEP_BUSY.unlink()
+    queues.check()
+    queues.check_repetitions()
+    stage.must_have_no_errors(queues.workers)
 
 
 class Queues:
@@ -108,6 +125,23 @@ class Queues:
                 worker.program.finish(signal.SIGTERM)
         self.stage.check_store(self.written())
         self.stage.must("ResponseError" not in self.holder.errors(), "redis-py has got an error reply, which it doesn't retry")
+
+    def check_repetitions(self):
+        # redis-py repeats a write whose reply the gate has not delivered.
+        twice = repeated(self.written(), [write_id for client in self.stage.clients for write_id in client.acknowledged()])
+        self.stage.must(not twice, f"these writes have landed twice: {twice}")
+        for worker in self.workers:
+            twice = repeated(worker.program.begun, [attempt.id for attempt in worker.attempts])
+            self.stage.must(not twice, f"{worker.name}: these jobs have run twice: {twice}")
+
+
+def repeated(found, write_ids):
+    counts = Counter(found)
+    return [write_id for write_id in write_ids if counts[write_id] > 1]
+
+
+def is_in_job(program):
+    return any(write_id not in program.answers for write_id in program.begun)
 
 
 def connect(port, token, **options):
