@@ -44,3 +44,39 @@ fn a_new_owner_and_a_reader_need_only_a_few_pages_for_many_marks() {
     // It also reads the audit trail, and its key at each renewal.
     assert!(reads(&etcd) - before < 20);
 }
+
+#[test]
+fn small_pages_with_narrow_ranges_give_each_mark_once() {
+    let etcd = Etcd::one();
+    drop(Instance::owning(settings(etcd.endpoints())));
+    let name = |n: usize| match n % 4 {
+        0 => format!("orders/{n}"),
+        1 => format!("tenants/{}/{}/{n}", n % 3, "x".repeat(200)),
+        2 => format!("{:x}é", n.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
+        _ => "a".repeat(n / 40 + 1),
+    };
+    let names: std::collections::BTreeSet<String> = (0..4000).map(name).collect();
+    let keys: Vec<String> = names.iter().map(|name| format!("{PREFIX}mark/{name}")).collect();
+    etcd.control().put_all(&keys, STORED_MARK);
+
+    let reader = Reader::open(settings(etcd.endpoints())).unwrap();
+    for (prefix, limit) in [("", 97), ("tenants/", 50), ("orders/1", 7), ("", 1000)] {
+        let mut found: Vec<String> = Vec::new();
+        loop {
+            let page = reader
+                .scan(prefix, found.last().map(String::as_str), limit)
+                .unwrap();
+            let is_last = page.len() < limit;
+            found.extend(page.into_iter().map(|(name, _)| name));
+            if is_last {
+                break;
+            }
+        }
+        assert!(
+            found
+                .iter()
+                .eq(names.iter().filter(|name| name.starts_with(prefix))),
+            "{prefix}"
+        );
+    }
+}

@@ -5,6 +5,7 @@
 //! them. Answers from another history are dropped here. As any request may reach several members, a write
 //! must compare something that its own success changes.
 
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use etcd_client::{
@@ -36,6 +37,8 @@ pub(super) struct Cluster {
     stamp_key: Vec<u8>,
     /// Why the last request had no answer, if it had none.
     trouble: Mutex<Option<String>>,
+    /// How many bytes the keys of the last page of marks had in common. The next page begins with such a range.
+    pub(super) shared_len: AtomicUsize,
 }
 
 /// The parts of a transaction for [`Cluster::write`], which adds one operation to each part's end.
@@ -107,6 +110,7 @@ impl Cluster {
             .map(|endpoint| Member::new(endpoint, &settings));
         let keys = Keys::below(&settings.prefix);
         Cluster {
+            shared_len: AtomicUsize::new(0),
             stamp_key: keys.stamp(&random_id()).into_bytes(),
             keys,
             members: members.collect(),

@@ -5,8 +5,10 @@
 //! a member that lags behind can't answer with fewer marks.
 //!
 //! For each page, etcd visits all keys up to the end of the range, whatever the limit is. With pages of a
-//! fixed size, its work would grow with the square of the number of keys. So the number of pages is fixed.
+//! fixed size, its work would grow with the square of the number of keys. So either the number of pages is fixed,
+//! or the range of each page is narrow.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, GetResponse, KeyValue, SortOrder, SortTarget};
@@ -106,43 +108,53 @@ pub(super) struct SmallPages<'c> {
 
 impl<'c> SmallPages<'c> {
     pub(super) fn below(cluster: &'c Cluster, prefix: String) -> SmallPages<'c> {
-        let shared = prefix.into_bytes();
-        let range = (shared.clone(), after_all_that_start_with(&shared));
+        let prefix = prefix.into_bytes();
+        let range = (prefix.clone(), after_all_that_start_with(&prefix));
+        SmallPages::of(Pages::new(cluster, range, usize::MAX, 0), prefix.len(), 0)
+    }
+
+    /// The first range has the keys that share `shared_len` bytes with its start. Any length gives the same keys.
+    fn of(pages: Pages<'c>, prefix_len: usize, shared_len: usize) -> SmallPages<'c> {
+        let len = shared_len.clamp(prefix_len, pages.start.len());
         SmallPages {
+            shared: pages.start[..len].to_vec(),
             pages: Pages {
                 is_sized: true,
-                ..Pages::new(cluster, range, usize::MAX, 0)
+                ..pages
             },
-            prefix_len: shared.len(),
-            shared,
+            prefix_len,
         }
     }
 
     /// The next page; `None` after the last one. Each may be of another revision.
     pub(super) async fn next(&mut self) -> Result<Option<Vec<KeyValue>>, Failure> {
-        let mut widening = 1;
+        let mut steps = 0;
         loop {
             self.pages.end = after_all_that_start_with(&self.shared);
             let page = self.pages.next().await?.unwrap_or_default();
             if let Some((first, last)) = page.first().zip(page.last()) {
                 if !self.pages.ended {
-                    let same = first
-                        .key()
-                        .iter()
-                        .zip(last.key())
-                        .take_while(|(one, other)| one == other);
-                    self.shared = same.map(|(byte, _)| *byte).collect();
+                    self.shared = first.key()[..shared_len(first.key(), last.key())].to_vec();
                 }
                 return Ok(Some(page));
             }
             if self.shared.len() <= self.prefix_len {
                 return Ok(None);
             }
+            // A step that is too large makes etcd visit all later keys. Small ones cost a request each.
+            let widening = 1 << (steps / STEPS_OF_A_SIZE);
             self.shared
                 .truncate(self.shared.len().saturating_sub(widening).max(self.prefix_len));
-            (self.pages.ended, widening) = (false, 2 * widening);
+            (self.pages.ended, steps) = (false, steps + 1);
         }
     }
+}
+
+fn shared_len(one: &[u8], other: &[u8]) -> usize {
+    one.iter()
+        .zip(other)
+        .take_while(|(one, other)| one == other)
+        .count()
 }
 
 /// How many keys a page needs, so that `count` keys of about `bytes` each fit into [`PAGES`] pages.
@@ -247,20 +259,50 @@ pub(super) async fn scan(
     revision: i64,
 ) -> Result<NamedMarks, ReadError> {
     let start = cluster.keys.mark(prefix).into_bytes();
-    let end = after_all_that_start_with(&start);
+    let (prefix_len, end) = (start.len(), after_all_that_start_with(&start));
     let start = match after_name {
         Some(name) if name >= prefix => after(cluster.keys.mark(name).as_bytes()),
         Some(_) | None => start,
     };
-    let mut found = Vec::new();
     let mut pages = Pages::new(cluster, (start, end), limit, revision);
+    let mut found = Vec::new();
+    if pages.wanted <= PAGE_MIN && !pages.ended {
+        add_marks(&mut found, &small_page(pages, prefix_len).await?, &cluster.keys)?;
+        return Ok(found);
+    }
     while found.len() < limit
         && let Some(page) = pages.next().await?
     {
-        for kv in page.iter().take(limit - found.len()) {
-            let stored = stored(&cluster.keys, kv)?;
-            found.push((stored.name, stored.mark));
-        }
+        let len = page.len().min(limit - found.len());
+        add_marks(&mut found, &page[..len], &cluster.keys)?;
+    }
+    Ok(found)
+}
+
+fn add_marks(found: &mut NamedMarks, page: &[KeyValue], keys: &Keys) -> Result<(), OpenError> {
+    for kv in page {
+        let stored = stored(keys, kv)?;
+        found.push((stored.name, stored.mark));
+    }
+    Ok(())
+}
+
+/// The wanted keys. Its caller probably goes through all marks, and asks for the next ones behind these.
+async fn small_page(pages: Pages<'_>, prefix_len: usize) -> Result<Vec<KeyValue>, Failure> {
+    let (cluster, wanted) = (pages.cluster, pages.wanted);
+    let mut pages = SmallPages::of(pages, prefix_len, cluster.shared_len.load(Relaxed));
+    let (mut found, mut left) = (Vec::new(), wanted);
+    while left > 0
+        && let Some(page) = pages.next().await?
+    {
+        left -= page.len() as i64;
+        pages.pages.page_max = pages.pages.page_max.min(left);
+        found.extend(page);
+    }
+    if let ([first, .., last], 0) = (&found[..], left) {
+        cluster
+            .shared_len
+            .store(shared_len(first.key(), last.key()), Relaxed);
     }
     Ok(found)
 }
@@ -306,6 +348,8 @@ const PAGE_MIN: i64 = 2000;
 const PAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// How long a member may work on one page. A member that hangs is noticed sooner, by its connection.
 const LONG_DEADLINE: Duration = Duration::from_secs(300);
+/// A range grows so often by one byte of its keys, then as often by two, and so on.
+const STEPS_OF_A_SIZE: usize = 16;
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
