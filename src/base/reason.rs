@@ -78,6 +78,14 @@ impl Reason {
         }
     }
 
+    /// Whether a healthy job can get it from a limit, whose key only the detail names.
+    pub(crate) fn may_be_a_limit(self) -> bool {
+        matches!(
+            self,
+            Reason::BadRequest | Reason::Overloaded | Reason::UpstreamTimeout
+        )
+    }
+
     /// The word on the wire, as in `Fencegate-Reason`.
     #[must_use]
     pub fn as_str(self) -> &'static str {

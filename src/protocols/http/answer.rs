@@ -180,8 +180,12 @@ impl Answer {
         if status == 503 {
             fields.push(("Retry-After", "1".to_owned()));
         }
-        // `hold` reads no bodies, and tells its user both names.
-        if head_only || refusal.reason == Reason::WrongLock || refusal.is_gone_back() {
+        // `hold` reads no bodies, and its user needs the names of both locks, or the key of a limit.
+        if head_only
+            || refusal.reason == Reason::WrongLock
+            || refusal.reason.may_be_a_limit()
+            || refusal.is_gone_back()
+        {
             fields.push(("Fencegate-Detail", one_line(&refusal.detail)));
         }
         Reply {

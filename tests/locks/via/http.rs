@@ -260,3 +260,15 @@ fn a_client_of_http_that_tries_tls_first_gets_no_warning() {
     let in_two = in_one.replace("--next", "; curl");
     assert_ends(run(&mut hold(34, &url, &in_two)), 0, "a client begins with TLS");
 }
+
+#[test]
+fn an_upload_that_pauses_learns_the_key_of_its_limit() {
+    let (_stub, gate) = start_with(Setup::default().listener("limits: { idle_timeout: 1s }"));
+    let script = "(echo a; sleep 2.5; echo b) | curl -sf -o /dev/null -T - $V/orders/1; true";
+    let ended = run(&mut hold(33, &url(&gate), script));
+    assert_ends(
+        ended,
+        0,
+        "bad-request: the body stopped for longer than limits.idle_timeout",
+    );
+}

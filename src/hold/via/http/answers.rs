@@ -141,7 +141,8 @@ fn refusal(reason: &str, head: &Head, own: Option<&Presented>) -> Refusal {
     let detail = head.field("fencegate-detail");
     let told = Refusal::new(reason, detail.unwrap_or_default());
     let is_wrong_lock = told.reason == Some(Reason::WrongLock);
-    if told.is_gone_back() || told.is_for_host() || is_wrong_lock && detail.is_some() {
+    let has_cure = is_wrong_lock || told.reason.is_some_and(Reason::may_be_a_limit);
+    if told.is_gone_back() || told.is_for_host() || has_cure && detail.is_some() {
         return told;
     }
     let detail = match (head.field("fencing-token-highest"), own) {

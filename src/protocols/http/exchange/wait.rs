@@ -215,7 +215,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     fn timed_out(&mut self, limit: Limit) -> Result<(), Failure<'k>> {
         match limit {
             Limit::Upload => {
-                let detail = "the body stopped for longer than idle_timeout";
+                let detail = "the body stopped for longer than limits.idle_timeout; raise that key for uploads that pause";
                 Err(self.break_off(Answer::bad_request(408, detail)))
             }
             Limit::Gathering => {
