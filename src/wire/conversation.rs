@@ -50,6 +50,12 @@ pub trait Conversation: Clone + Send + Sync {
         false
     }
 
+    /// Whether the client's last statements were sent ahead, inside a transaction that is still open.
+    #[doc(hidden)]
+    fn is_in_batch(&self) -> bool {
+        false
+    }
+
     /// Whether only a part of the client's last message was sent.
     fn is_sending(&self) -> bool;
 

@@ -19,6 +19,7 @@ macro_rules! for_both {
     )*};
 }
 
+mod batches;
 mod cancel_requests;
 mod client;
 pub mod database;

@@ -69,7 +69,13 @@ impl RoundTrips {
 
     /// Asserts that the work takes so many round trips at best.
     #[track_caller]
-    pub fn are(&self, expected: u64, what: &str, mut work: impl FnMut()) {
+    pub fn are(&self, expected: u64, what: &str, work: impl FnMut()) {
+        assert_eq!(self.are_at_most(expected, what, work), expected, "{what}");
+    }
+
+    /// Asserts that the work takes no more round trips at best, and returns their number.
+    #[track_caller]
+    pub fn are_at_most(&self, expected: u64, what: &str, mut work: impl FnMut()) -> u64 {
         let mut counts = Vec::new();
         let Shared { answered, hold_ms } = &*self.shared;
         for hold in HOLDS_MS {
@@ -81,7 +87,9 @@ impl RoundTrips {
             }
         }
         hold_ms.store(0, SeqCst);
-        assert_eq!(counts.last(), Some(&expected), "{what}: {counts:?}");
+        let last = counts[counts.len() - 1];
+        assert!(last <= expected, "{what}: {counts:?}, and not {expected}");
+        last
     }
 }
 

@@ -37,6 +37,15 @@ pub(super) async fn overdue<D: Dialect>(dialect: &D, gate: &Gate<Database<D>>) {
     }
 }
 
+/// Ends when the gate gives a cancelled batch up. A request to cancel stops only one of its statements, so it is quicker
+/// to reset the connection, and to prove the session's end.
+pub(super) async fn batch_overdue<D: Dialect>(dialect: &D) {
+    sleep(BATCH_MAX).await;
+    while dialect.is_cancel_deferred() {
+        sleep(BATCH_MAX).await;
+    }
+}
+
 /// Ends when this instance stops being the owner.
 pub(super) async fn lapsed(waiter: Option<LapseWaiter>) {
     match waiter {
@@ -45,4 +54,5 @@ pub(super) async fn lapsed(waiter: Option<LapseWaiter>) {
     }
 }
 
+const BATCH_MAX: Duration = Duration::from_secs(1);
 pub(super) const CANCEL_MAX: Duration = Duration::from_secs(2);

@@ -7,6 +7,7 @@
 
 use std::future::{poll_fn, ready};
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use super::Dialect;
-use super::cancelling::{CANCEL_MAX, cancel_until, lapsed, overdue};
+use super::cancelling::{CANCEL_MAX, batch_overdue, cancel_until, lapsed, overdue};
 use super::effect::{Effect, UNKNOWN};
 use super::holder::Holder;
 use super::last_answers::LastAnswers;
@@ -55,7 +56,10 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
     let bytes = server.inbox.filled()[..answer_len].to_vec();
     server.inbox.consume(answer_len);
     let mut last = LastAnswers::new(bytes, conversation.clone());
-    let progress = Progress::default();
+    let progress = Progress {
+        has_batch: conversation.is_in_batch() && !holder.may_lack_proof(),
+        ..Progress::default()
+    };
     let is_broken = refusal
         .as_ref()
         .is_some_and(|refusal| refusal.reason == Reason::UpstreamUnreachable);
@@ -109,7 +113,12 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
                     record.ended();
                 }
                 Err(doubt) => {
-                    let reason = refusal.insert(doubt.refusal()).reason;
+                    let lost = doubt.refusal();
+                    let reason = lost.reason;
+                    match doubt {
+                        Doubt::LongBatch if refusal.is_some() => effect = Effect::Unknown,
+                        _ => refusal = Some(lost),
+                    }
                     // The reset comes before the doubt begins, because the kernel could send bytes until then.
                     drop(drain);
                     holder.lose(flight, record, reason);
@@ -144,6 +153,8 @@ struct Progress {
     statement_failed: Notify,
     /// Answers are being thrown away. A long result that nobody reads should not go on.
     overflowed: Notify,
+    /// Further statements wait at the server, and the session's end can be proved.
+    has_batch: bool,
 }
 
 /// Why a flight is in doubt.
@@ -152,6 +163,7 @@ enum Doubt {
     Broken,
     Silent,
     Disowned,
+    LongBatch,
 }
 
 impl Doubt {
@@ -166,6 +178,7 @@ impl Doubt {
                 Reason::UpstreamFailed,
                 "this instance has stopped being the owner",
             ),
+            Doubt::LongBatch => (Reason::UpstreamFailed, "the gate has broken off a batch"),
         };
         Refusal::new(reason, format!("{why}; {UNKNOWN}"))
     }
@@ -192,16 +205,18 @@ async fn give_up<D: Dialect>(
         }
         // Each statement of a pipeline gets the whole time. The server has only so many of them.
         let never = Notify::new();
+        let mut batch_overdue = pin!(batch_overdue(dialect));
         loop {
             tokio::select! {
                 _ = cancel_until(dialect, &gate, &never) => {}
-                () = overdue(dialect, &gate) => return,
+                () = overdue(dialect, &gate) => return Doubt::Silent,
+                () = &mut batch_overdue, if progress.has_batch => return Doubt::LongBatch,
                 () = progress.statement_failed.notified() => {}
             }
         }
     };
     tokio::select! {
-        () = cancelling => Doubt::Silent,
+        doubt = cancelling => doubt,
         () = lapsed(flight.lapse_waiter()) => Doubt::Disowned,
     }
 }
@@ -275,7 +290,7 @@ impl<C: Conversation> Drain<C> {
                 Ok(0) => return true,
                 Ok(len) => {
                     if is_first_piece {
-                        last.begin_message(is_error);
+                        last.begin_message(is_error, &self.conversation);
                     }
                     last.keep(&bytes[..len], &self.conversation);
                     if is_error {

@@ -53,7 +53,7 @@ use crate::gate::upstream::{self, Amiss, Conn, Guide, OwnLogin, Pool, Search};
 use crate::gate::{Asked, CurrentGate, Gate, Protocol};
 use crate::marks::keeper::Flight;
 use crate::observe::statement::Stated;
-use crate::wire::conversation::Conversation;
+use crate::wire::conversation::{Conversation, Upcoming};
 
 /// The protocol of one kind of database. A value is what the dialect remembers of one session.
 pub trait Dialect: Debug + Send + Sync + Sized + 'static {
@@ -163,6 +163,13 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
         _is_fenced: bool,
     ) -> Result<Screened, End> {
         Ok(Screened::Fenced)
+    }
+
+    /// For bytes that are [`Upcoming::Early`]: a whole message, if it may go behind those that the server works on. It
+    /// must leave the session's tokens and its transaction as they are.
+    #[doc(hidden)]
+    fn send_ahead(&mut self, _holder: &Holder<'_, Self>, _link: &Link<Self::Conversation>) -> Upcoming {
+        Upcoming::Early
     }
 
     /// Handles the client's next `len` bytes: a message that may change the session's token or resource.

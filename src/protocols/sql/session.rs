@@ -252,8 +252,28 @@ impl<'k, D: Dialect> Session<'k, D> {
                     self.has_quit = true;
                     return Ok(());
                 }
+                Upcoming::Early if let Some(len) = self.message_ahead() => self.queue(len),
                 Upcoming::Incomplete | Upcoming::Early => return Ok(()),
             }
+        }
+    }
+
+    /// The length of an early message that may go under the present flight.
+    ///
+    /// After a lost connection, the server may go on with all these messages, for longer than `settle_after`. So fenced
+    /// ones need a session whose end can be proved.
+    pub(super) fn message_ahead(&mut self) -> Option<usize> {
+        if !self.is_fenced()
+            || self.holder.has_new_rules()
+            || self.has_fences() && self.holder.may_lack_proof()
+        {
+            return None;
+        }
+        let upcoming = self.dialect.send_ahead(&self.holder, &self.link);
+        self.wants_client = upcoming == Upcoming::Incomplete;
+        match upcoming {
+            Upcoming::Piece(len) => Some(len),
+            Upcoming::ForGate(_) | Upcoming::Quit | Upcoming::Incomplete | Upcoming::Early => None,
         }
     }
 

@@ -1,7 +1,7 @@
 //! Finds the end of the answer to each MySQL command.
 //!
-//! A command goes to the server only when the one before it is answered. The server works on one at a time
-//! anyway, and so a command can never be taken for a part of a file that the server has asked for.
+//! A command goes to the server only when the one before it is answered. So it can never be taken for a part of a
+//! file that the server has asked for. The commands of a batch (`batch.rs`) are the exception.
 
 use super::{
     COM_CHANGE_USER, COM_INIT_DB, EOF, ERR, HEADER, LOGIN_MAX, OK, PAYLOAD_MAX, Payload, error, header,
@@ -33,6 +33,10 @@ pub struct MysqlConversation {
     is_own_due: bool,
     /// The last `COM_STMT_PREPARE` has made a statement with this number, and so many parameters.
     prepared: Option<(u32, u16)>,
+    /// So many commands of a batch wait behind the present one. Each gets a plain result.
+    queued: u16,
+    /// The last command was sent behind another one.
+    is_batch: bool,
 }
 
 /// The form of the answer to a command.
@@ -163,6 +167,32 @@ impl MysqlConversation {
         self.prepared
     }
 
+    /// Whether the server works inside a transaction, and can get a further command of a batch. An error may have ended
+    /// the transaction, and doesn't say so.
+    pub(super) fn has_room(&self) -> bool {
+        self.is_answering() && self.in_transaction && !self.has_failed && self.queued < QUEUED_MAX
+    }
+
+    #[inline]
+    fn is_answering(&self) -> bool {
+        !matches!(self.expected, Expected::Command | Expected::File)
+    }
+
+    /// If the present answer has ended, the next one is for the next command of the batch.
+    fn go_on_in_batch(&mut self) -> Result<(), Malformed> {
+        match self.expected {
+            Expected::File => {
+                return Err(Malformed(
+                    "the server has asked for a file in the middle of a batch",
+                ));
+            }
+            Expected::Command => (self.expected, self.sequence) = (Expected::Result, 1),
+            _ => return Ok(()),
+        }
+        self.queued -= 1;
+        Ok(())
+    }
+
     /// In place of [`Conversation::send`], for a reader that lets commands pass early: the next packets answer this one.
     pub(crate) fn await_answer(&mut self, awaited: Awaited) {
         self.expected = self.note_command(awaited);
@@ -191,7 +221,7 @@ impl MysqlConversation {
     }
 
     fn note_command(&mut self, awaited: Awaited) -> Expected {
-        self.wants_cursor = awaited.wants_cursor;
+        (self.wants_cursor, self.is_batch) = (awaited.wants_cursor, false);
         if awaited.first == Expected::Prepared {
             self.prepared = None;
         }
@@ -307,6 +337,10 @@ impl Conversation for MysqlConversation {
         if self.sending.left == 0 {
             let (len, sequence, start) = packet_start(piece).expect("peek has read this start");
             if !self.sending.continues {
+                if self.is_answering() {
+                    (self.queued, self.is_batch) = (self.queued + 1, true);
+                    return;
+                }
                 self.after_sending = self.after_client(start);
             }
             (self.sending, self.sequence) = (Progress::of_packet(len), sequence.wrapping_add(1));
@@ -327,6 +361,9 @@ impl Conversation for MysqlConversation {
                 self.expected = self.after_server(start, len)?;
             }
             (self.receiving, self.sequence) = (Progress::of_packet(len), sequence.wrapping_add(1));
+            if self.queued > 0 {
+                self.go_on_in_batch()?;
+            }
         }
         let len = self.receiving.left.min(bytes.len());
         self.receiving.left -= len;
@@ -375,6 +412,10 @@ impl Conversation for MysqlConversation {
         self.in_transaction
     }
 
+    fn is_in_batch(&self) -> bool {
+        self.is_batch && self.in_transaction
+    }
+
     fn is_sending(&self) -> bool {
         self.sending.is_partial()
     }
@@ -398,6 +439,9 @@ fn packet_start(bytes: &[u8]) -> Option<(usize, u8, &[u8])> {
 
 /// The status flags of an OK packet end here at the latest.
 const START_MAX: usize = 21;
+
+/// A batch needs one round trip for so many commands. A new holder may have to wait for all of them.
+const QUEUED_MAX: u16 = 1024;
 
 const LOCAL_FILE: u8 = 0xFB;
 

@@ -1,5 +1,6 @@
 //! The protocol of MySQL and MariaDB, version 4.1 and newer, without compression.
 
+mod batch;
 mod commands;
 mod conversation;
 mod handshake;
@@ -8,6 +9,7 @@ mod scanner;
 mod statements;
 mod steps;
 
+pub(crate) use self::batch::Batches;
 pub(crate) use self::commands::{COM_STMT_BULK_EXECUTE, COM_STMT_RESET, MysqlCommands};
 pub use self::conversation::MysqlConversation;
 pub(crate) use self::conversation::{

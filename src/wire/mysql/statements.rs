@@ -62,6 +62,17 @@ impl MysqlStatements {
         if conversation.is_sending() || conversation.activity() != Activity::Idle {
             return Ok(Some(self.read_rest(piece, names)));
         }
+        self.read_start(piece, conversation, names)
+    }
+
+    /// The same for a piece that begins a command.
+    #[inline]
+    pub(super) fn read_start(
+        &mut self,
+        piece: &[u8],
+        conversation: &MysqlConversation,
+        names: &Names,
+    ) -> Result<Option<Reading>, Malformed> {
         let (len, _) = header(piece).expect("peek has read this header");
         let (mut rest, left) = (Payload(&piece[HEADER..]), HEADER + len - piece.len());
         let command = rest.take(1)?[0];

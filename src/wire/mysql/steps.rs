@@ -17,15 +17,46 @@ pub(super) fn recognise<'a>(sql: &'a [u8], lexer: Lexer, more: &Listed) -> (Vec<
     let mut steps = Vec::new();
     let work = each_statement(sql, items(lexer), |items, bytes| {
         // Only the server knows whether it runs such a comment. And a setting can change where the next string ends.
-        let is_unsure = [b"/*!", b"/*M"]
-            .iter()
-            .any(|start| memmem::find(bytes, *start).is_some())
+        let is_unsure = has_conditional_comment(bytes)
             || steps.contains(&Step::Setting) && (bytes.contains(&b'\\') || !bytes.is_ascii());
         let found = statement(items, more).filter(|_| !is_unsure);
         found.map(|found| steps.extend(found)).is_some()
     });
     steps.extend(work.map(|_| Step::Work));
     (steps, work)
+}
+
+/// Whether a text is one statement that reads or writes rows. Such a statement can neither commit nor ask for a file,
+/// and neither can its triggers and functions.
+pub(super) fn is_plain_work(sql: &[u8], lexer: Lexer) -> bool {
+    let (mut next, mut rest, mut end) = (items(lexer), sql, &b"\n;"[..]);
+    let mut all = std::iter::from_fn(|| next(&mut rest).or_else(|| next(&mut end)));
+    let verb = match all.find(|item| !item.is("(")) {
+        Some(set) if set.is("set") => {
+            let limits = all
+                .by_ref()
+                .take_while(|item| !item.is("for"))
+                .take(LIMIT_ITEMS_MAX);
+            let start: Vec<Item> = [set]
+                .into_iter()
+                .chain(limits)
+                .chain([Item::new(Kind::Word, b"for")])
+                .collect();
+            without_limits(&start).and_then(|_| all.next())
+        }
+        first => first,
+    };
+    verb.is_some_and(|verb| verb.is_any(&["insert", "update", "delete", "replace", "select", "with"]))
+        && !has_conditional_comment(sql)
+        && (memchr::memchr(b';', sql).is_none()
+            || all.skip_while(|item| !item.is(";")).all(|item| item.is(";")))
+}
+
+fn has_conditional_comment(sql: &[u8]) -> bool {
+    memchr::memchr(b'*', sql).is_some()
+        && [b"/*!", b"/*M"]
+            .iter()
+            .any(|start| memmem::find(sql, *start).is_some())
 }
 
 /// See [`blank_markers`]. The marker is `fencegate = ON,` in a `SET`, before one of the gate's variables.
@@ -240,6 +271,8 @@ pub(in crate::wire) const REACH_FURTHER: [&str; 7] = [
     "resource",
     "statement",
 ];
+/// It is more than both limits of `SET STATEMENT` need.
+const LIMIT_ITEMS_MAX: usize = 16;
 /// No stored function can take the place of these.
 const FUNCTIONS: [&str; 8] = [
     "concat",

@@ -31,10 +31,12 @@ use crate::protocols::sql::{
     SessionKeys, SessionNames, Settings, shown,
 };
 use crate::section;
+use crate::wire::conversation::{Activity, Conversation, Upcoming};
 use crate::wire::mysql::{
-    COM_INIT_DB, HEADER, LoginPacket, LoginTerms, MysqlCommands, MysqlConversation, MysqlStatements, OK,
-    Reading, error,
+    Batches, COM_INIT_DB, HEADER, LoginPacket, LoginTerms, MysqlCommands, MysqlConversation, MysqlStatements,
+    OK, Reading, error,
 };
+use crate::wire::steps::Message;
 
 /// A session with a MySQL server.
 #[derive(Debug)]
@@ -44,6 +46,7 @@ pub struct Mysql {
     names: SessionNames,
     statements: MysqlStatements,
     commands: MysqlCommands,
+    batches: Batches,
     variables: ServerVariables,
     /// The gate has begun the transaction, and the server doesn't know yet.
     owes_begin: bool,
@@ -184,7 +187,17 @@ impl Dialect for Mysql {
         _is_fenced: bool,
     ) -> Result<Screened, End> {
         let (piece, names) = (&link.client.inbox.filled()[..len], self.names.of(holder));
-        let (kind, name) = match self.statements.read(piece, &link.conversation, names) {
+        let conversation = &link.conversation;
+        let is_start = !conversation.is_sending() && conversation.activity() == Activity::Idle;
+        if is_start && self.batches.needs_more(piece, conversation) {
+            return Ok(Screened::Incomplete);
+        }
+        let reading = self.statements.read(piece, conversation, names);
+        if is_start && !matches!(reading, Ok(None)) {
+            self.batches
+                .note_sent(piece, &mut self.statements, conversation, names);
+        }
+        let (kind, name) = match reading {
             Ok(None) => return Ok(Screened::Incomplete),
             Ok(Some(Reading::Nothing)) => return Ok(Screened::Fenced),
             Ok(Some(Reading::Variable(name))) => ("the variable @", name),
@@ -201,6 +214,21 @@ impl Dialect for Mysql {
         );
         holder.object(Refusal::new(Reason::NotAllowed, detail))?;
         Ok(Screened::Fenced)
+    }
+
+    fn send_ahead(&mut self, holder: &Holder<'_, Self>, link: &Link<MysqlConversation>) -> Upcoming {
+        let (bytes, names) = (link.client.inbox.filled(), self.names.of(holder));
+        match self
+            .batches
+            .next(bytes, &mut self.statements, &link.conversation, names)
+        {
+            Upcoming::Piece(len) if self.commands.completed(&bytes[..len]).is_some() => Upcoming::Early,
+            Upcoming::Piece(len) => {
+                self.commands.note_sent(&bytes[..len], &Message::Nothing);
+                Upcoming::Piece(len)
+            }
+            waits => waits,
+        }
     }
 
     async fn handle(
@@ -243,6 +271,7 @@ impl Mysql {
             names: SessionNames::new(holder, login::RESERVED),
             statements: MysqlStatements::new(&login),
             commands: MysqlCommands::new(&login),
+            batches: Batches::default(),
             variables: ServerVariables::default(),
             owes_begin: false,
             terms: login.into_terms(),
@@ -259,6 +288,7 @@ impl Mysql {
     ) -> Result<(), End> {
         let login = self.terms.parse_change(command)?;
         (self.statements, self.commands) = (MysqlStatements::new(&login), MysqlCommands::new(&login));
+        self.batches = Batches::default();
         link.conversation =
             login::authenticate(holder, packets, (&mut link.client, &mut link.server), login, None).await?;
         Ok(())

@@ -106,7 +106,13 @@ impl Transactional for Mysql {
                 return Ok(Move::After(Task::Clear));
             }
             self.commands.note_sent(piece, &read);
-            self.variables.note_sent(&read, transaction.known(holder).0);
+            let names = transaction.known(holder).0;
+            self.variables.note_sent(&read, names);
+            self.batches
+                .note_sent(piece, &mut self.statements, conversation, names);
+            if !works {
+                self.batches.close();
+            }
         }
         Ok(goes)
     }

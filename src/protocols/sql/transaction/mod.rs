@@ -261,7 +261,8 @@ impl<C: Conversation> Transactions<C> {
                     session.has_quit = true;
                     false
                 }
-                Upcoming::Incomplete | Upcoming::Early => false,
+                Upcoming::Early => self.take_ahead(session),
+                Upcoming::Incomplete => false,
             };
             if !goes_on {
                 return Ok(());
@@ -335,6 +336,23 @@ impl<C: Conversation> Transactions<C> {
         }
         session.queue(len);
         Ok(true)
+    }
+
+    /// False if the early message has to wait.
+    fn take_ahead<D: Transactional<Conversation = C>>(&mut self, session: &mut Session<'_, D>) -> bool {
+        let Some(len) = self
+            .transaction
+            .is_bound()
+            .then(|| session.message_ahead())
+            .flatten()
+        else {
+            return false;
+        };
+        if session.outbox.is_empty() {
+            (self.before_outbox, self.preface_len) = (Some(session.link.conversation.clone()), 0);
+        }
+        session.queue(len);
+        true
     }
 
     /// Begins a fenced flight for the client's next `len` bytes.

@@ -14,7 +14,7 @@ use crate::base::Reason;
 use crate::gate::OUTDATED;
 use crate::gate::admission::Refusal;
 use crate::marks::keeper::Flight;
-use crate::protocols::sql::cancelling::{cancel_until, lapsed, overdue};
+use crate::protocols::sql::cancelling::{batch_overdue, cancel_until, lapsed, overdue};
 use crate::protocols::sql::effect::Effect;
 use crate::protocols::sql::holder::text_for_client;
 use crate::protocols::sql::link::{End, Link};
@@ -157,6 +157,7 @@ async fn quiesce<D: Transactional>(
 ) -> Option<(Rest, bool)> {
     let (dialect, gate) = (&session.dialect, session.holder.gate());
     let lapse = session.flight.as_ref().and_then(Flight::lapse_waiter);
+    let has_batch = session.has_fences() && session.link.conversation.is_in_batch();
     let Link {
         server, conversation, ..
     } = &mut session.link;
@@ -171,6 +172,7 @@ async fn quiesce<D: Transactional>(
     tokio::select! {
         (rest, is_calm) = async { tokio::join!(reading, cancelling) } => Some((rest?, is_calm)),
         () = lapsed(lapse) => None,
+        () = batch_overdue(dialect), if has_batch => None,
         () = overdue(dialect, gate) => {
             session.is_overdue = true;
             None

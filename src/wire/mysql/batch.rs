@@ -1,0 +1,145 @@
+//! Finds the commands that may go to the server before the earlier ones are answered, as drivers send a batch.
+//!
+//! The server runs all commands that it has got, also after a `KILL QUERY`. So a batch has only *plain* commands: single
+//! statements that neither commit nor ask for a file, inside an open transaction. The gate can still roll them back.
+
+use std::collections::BTreeMap;
+
+use super::commands::COM_STMT_BULK_EXECUTE;
+use super::conversation::{COM_STMT_CLOSE, COM_STMT_EXECUTE, COM_STMT_PREPARE};
+use super::statements::COM_RESET_CONNECTION;
+use super::steps::is_plain_work;
+use super::{COM_QUERY, HEADER, MysqlConversation, MysqlStatements, Reading, header};
+use crate::wire::conversation::{Conversation, Upcoming};
+use crate::wire::sql::Names;
+
+/// What one session needs for its batches.
+#[derive(Debug, Default)]
+pub(crate) struct Batches {
+    /// The client has once sent a command early. The queries of other clients are not read for this.
+    is_used: bool,
+    /// All commands without an answer are plain.
+    is_open: bool,
+    /// Whether each prepared statement is plain. The server limits how many there are.
+    prepared: BTreeMap<u32, bool>,
+    /// The same for the statement that the last command prepares.
+    preparing: Option<bool>,
+    latest: u32,
+}
+
+impl Batches {
+    /// Whether more of the command that begins with `piece` has to come, because a batch may follow it.
+    #[inline]
+    pub fn needs_more(&self, piece: &[u8], conversation: &MysqlConversation) -> bool {
+        self.is_used && conversation.in_transaction() && len_of(piece).is_some_and(|len| piece.len() < len)
+    }
+
+    /// The command that begins with `piece` goes to a server at rest.
+    #[inline]
+    pub fn note_sent(
+        &mut self,
+        piece: &[u8],
+        statements: &mut MysqlStatements,
+        conversation: &MysqlConversation,
+        names: &Names,
+    ) {
+        if let Some(is_plain) = self.preparing.take() {
+            self.confirm(is_plain, conversation);
+        }
+        let is_plain = |statements: &mut _| has_plain_text(piece, statements, conversation, names);
+        match piece[HEADER] {
+            COM_STMT_PREPARE => self.preparing = Some(is_plain(statements)),
+            COM_STMT_CLOSE => _ = self.statement(piece).map(|id| self.prepared.remove(&id)),
+            COM_RESET_CONNECTION => self.prepared.clear(),
+            _ => {}
+        }
+        self.is_open = self.is_used
+            && conversation.in_transaction()
+            && self.is_plain(piece, statements, conversation, names);
+    }
+
+    /// No command may go behind the last one.
+    pub fn close(&mut self) {
+        self.is_open = false;
+    }
+
+    /// For the client's next bytes, which are [`Upcoming::Early`]: a whole command if that may go now.
+    pub fn next(
+        &mut self,
+        bytes: &[u8],
+        statements: &mut MysqlStatements,
+        conversation: &MysqlConversation,
+        names: &Names,
+    ) -> Upcoming {
+        self.is_used = true;
+        let is_command = header(bytes).is_some_and(|(len, sequence)| len > 0 && sequence == 0);
+        let Some(len) = len_of(bytes).filter(|_| is_command && self.is_open && conversation.has_room())
+        else {
+            return Upcoming::Early;
+        };
+        let Some(command) = bytes.get(..len) else {
+            return Upcoming::Incomplete;
+        };
+        // Any other command is read again when it is its turn.
+        self.is_open = self.is_plain(command, statements, conversation, names)
+            && matches!(
+                statements.read_start(command, conversation, names),
+                Ok(Some(Reading::Nothing))
+            );
+        match self.is_open {
+            true => Upcoming::Piece(len),
+            false => Upcoming::Early,
+        }
+    }
+
+    fn is_plain(
+        &self,
+        piece: &[u8],
+        statements: &mut MysqlStatements,
+        conversation: &MysqlConversation,
+        names: &Names,
+    ) -> bool {
+        let is_prepared = || self.statement(piece).and_then(|id| self.prepared.get(&id)) == Some(&true);
+        match piece[HEADER..] {
+            [COM_QUERY, ..] => has_plain_text(piece, statements, conversation, names),
+            // With a flag, the answer may be a cursor.
+            [COM_STMT_EXECUTE, _, _, _, _, flags, ..] => flags & CURSOR_FLAGS == 0 && is_prepared(),
+            [COM_STMT_BULK_EXECUTE, ..] => is_prepared(),
+            _ => false,
+        }
+    }
+
+    /// If the gate has refused the preparation, the conversation has the number of an earlier statement.
+    #[cold]
+    fn confirm(&mut self, is_plain: bool, conversation: &MysqlConversation) {
+        self.latest = conversation.prepared().map_or(0, |(id, _)| id);
+        if self.latest != 0 {
+            self.prepared.entry(self.latest).or_insert(is_plain);
+        }
+    }
+
+    /// The number of the statement that a command names. For MariaDB, -1 is the latest one.
+    fn statement(&self, piece: &[u8]) -> Option<u32> {
+        let id = u32::from_le_bytes(*piece.get(HEADER + 1..)?.first_chunk()?);
+        Some(if id == u32::MAX { self.latest } else { id })
+    }
+}
+
+fn has_plain_text(
+    piece: &[u8],
+    statements: &mut MysqlStatements,
+    conversation: &MysqlConversation,
+    names: &Names,
+) -> bool {
+    let sql = statements.text(&piece[HEADER..], names);
+    len_of(piece) == Some(piece.len())
+        && sql.is_ok_and(|sql| is_plain_work(sql, statements.lexer(conversation)))
+}
+
+/// The length of the command at the start of `bytes`, if it is short enough for a batch.
+fn len_of(bytes: &[u8]) -> Option<usize> {
+    Some(HEADER + header(bytes)?.0).filter(|len| *len <= COMMAND_MAX)
+}
+
+const COMMAND_MAX: usize = 128 * 1024;
+const CURSOR_FLAGS: u8 = 0x07;
