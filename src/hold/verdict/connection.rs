@@ -9,7 +9,9 @@ use super::content::Part;
 use super::event::{End, Event, Outcome};
 use super::evidence::Evidence;
 use super::failure::Failure;
+use super::repetitions::CommandLine;
 use super::request::{Effect, Request, Sent, Target};
+use super::series::{Series, Unread};
 use super::transaction::Transaction;
 use super::turns::Turns;
 use super::writes::{Client, Writes};
@@ -18,6 +20,8 @@ use crate::base::Moment;
 pub(in crate::hold) struct Connection {
     /// The requests without an answer, the oldest first.
     waiting: VecDeque<Sent>,
+    /// Those behind them. The oldest request is never among these.
+    unread: VecDeque<Unread>,
     /// The bytes are not requests and answers. Only a reset tells the gate that they are not whole.
     is_opaque: bool,
     has_client_ended: bool,
@@ -40,6 +44,7 @@ impl Connection {
     pub(super) fn new(port: u16) -> Connection {
         Connection {
             waiting: VecDeque::new(),
+            unread: VecDeque::new(),
             is_opaque: false,
             has_client_ended: false,
             is_closed: false,
@@ -50,6 +55,58 @@ impl Connection {
     }
 
     pub(super) fn note(&mut self, event: Event, context: &mut Context<'_>) -> Option<Warning> {
+        let spares_later_requests = match &event {
+            Event::Finished(outcome) => outcome.failure_kind().is_none(),
+            other => matches!(other, Event::Command(_)),
+        };
+        while !spares_later_requests && !self.unread.is_empty() {
+            self.read_next(usize::MAX, context);
+        }
+        let warning = self.follow(event, context);
+        self.read_oldest(context);
+        warning
+    }
+
+    pub(super) fn note_series(&mut self, series: Series, context: &mut Context<'_>) {
+        self.unread.push_back(Unread::new(series, context.now));
+        self.read_oldest(context);
+    }
+
+    /// Takes up to `count` unread requests that stand right behind the oldest one, because they have succeeded.
+    pub(super) fn skip_behind_oldest(&mut self, count: usize) -> Option<(Unread, CommandLine)> {
+        (count > 0 && self.waiting.len() == 1).then_some(())?;
+        Some((self.take_unread(count)?, self.transaction.command))
+    }
+
+    fn take_unread(&mut self, count: usize) -> Option<Unread> {
+        let taken = self.unread.front_mut()?.take(count);
+        self.unread.pop_front_if(|rest| rest.len() == 0);
+        Some(taken)
+    }
+
+    fn read_oldest(&mut self, context: &mut Context<'_>) {
+        if self.waiting.is_empty() {
+            self.read_next(1, context);
+        }
+    }
+
+    /// Notes up to `count` unread requests, as of the time when they were sent.
+    fn read_next(&mut self, count: usize, context: &mut Context<'_>) {
+        let Some(requests) = self.take_unread(count) else {
+            return;
+        };
+        let now = std::mem::replace(&mut context.now, requests.at);
+        for (sent, bytes) in requests.read() {
+            let has_parts = context.evidence.is_some() && sent.request.effect.fingerprint().is_some();
+            self.send(sent, context);
+            if has_parts {
+                requests.parts(bytes, &mut |part| self.note_part(part, context));
+            }
+        }
+        context.now = now;
+    }
+
+    fn follow(&mut self, event: Event, context: &mut Context<'_>) -> Option<Warning> {
         let now = context.now;
         match event {
             Event::Opened => context
@@ -120,7 +177,7 @@ impl Connection {
         };
         match self.is_opaque {
             true => self.has_client_ended,
-            false => !self.has_client_ended || self.waiting.iter().any(matters),
+            false => !self.has_client_ended || !self.unread.is_empty() || self.waiting.iter().any(matters),
         }
     }
 

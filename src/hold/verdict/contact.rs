@@ -51,6 +51,10 @@ impl Contact {
         self.gap.is_some()
     }
 
+    pub(super) fn has_resets(&self) -> bool {
+        !self.reset.is_empty()
+    }
+
     /// Whether the gate has neither confirmed, refused nor reset a request.
     pub(super) fn is_silent(&self) -> bool {
         self.is_unknown() && !self.has_refusal && self.unopened.is_none() && self.reset.is_empty()

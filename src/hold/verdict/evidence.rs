@@ -68,6 +68,11 @@ impl Evidence {
         }
     }
 
+    /// Whether a write may wait for its repetition.
+    pub(super) fn has_failures(&self) -> bool {
+        !self.missing.is_empty() || self.repetitions.as_ref().is_some_and(Repetitions::has_losses)
+    }
+
     pub(super) fn take_repetitions(&mut self) -> Option<Repetitions> {
         self.drop_repeated();
         self.repetitions.take()

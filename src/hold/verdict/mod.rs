@@ -11,6 +11,7 @@
 //! | `contact.rs` | what one gate has refused, and whether it protects the job | no |
 //! | `logins.rs` | the logins that it has refused, for a warning | no |
 //! | `connection.rs` | the requests of one connection that have no answer yet | no |
+//! | `series.rs` | the requests of a long pipeline, which are read only after a failure | no |
 //! | `transaction.rs` | which of them have arrived, and which have failed | yes |
 //! | `turns.rs` | the same for plain TCP, whose bytes can't be read | yes |
 //! | `evidence.rs` | the failed writes of all connections, until the job repeats them | yes |
@@ -34,6 +35,7 @@ mod logins;
 mod repetitions;
 mod request;
 mod search;
+mod series;
 #[cfg(test)]
 mod tests;
 mod transaction;
@@ -50,6 +52,7 @@ pub(super) use self::event::{ConnectionId, End, Event, NodeEvent, Outcome, PortE
 use self::evidence::Evidence;
 pub(super) use self::failure::Failure;
 pub(super) use self::request::{Effect, Fingerprint, Request, Sent, Target};
+pub(super) use self::series::{ReadRequest, Series};
 pub(super) use self::way::WayKind;
 use self::way::{Findings, Way};
 use crate::base::Moment;
@@ -239,6 +242,16 @@ impl Judge {
 
     pub(super) fn note_part(&mut self, id: ConnectionId, part: Part<'_>, now: Moment) {
         self.ways[id.port.way].note_part(id, part, now);
+    }
+
+    /// The same as [`Event::Sent`] and the parts of each request, for a connection that has reported an event.
+    pub(super) fn note_series(&mut self, id: ConnectionId, series: Series, now: Moment) {
+        self.ways[id.port.way].note_series(id, series, now);
+    }
+
+    /// The same as [`Outcome::Done`] for the oldest `count` requests.
+    pub(super) fn note_done(&mut self, id: ConnectionId, count: usize, now: Moment) {
+        self.ways[id.port.way].note_done(id, count, now);
     }
 
     /// Whether [`Event::Command`] should come before this event. It takes long to find a client's command line.

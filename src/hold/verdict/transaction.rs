@@ -202,7 +202,7 @@ impl Transaction {
         }
     }
 
-    fn write_of(&self, sent: &Sent) -> Option<Write> {
+    pub(super) fn write_of(&self, sent: &Sent) -> Option<Write> {
         Some(self.described(sent, sent.request.effect.fingerprint()?))
     }
 

@@ -6,10 +6,11 @@ use super::cause::{Cause, Doubt, Gap, Rejection, Unrepeated, Warning};
 use super::connection::{Connection, Context};
 use super::contact::Contact;
 use super::content::Part;
-use super::event::{ConnectionId, Event, PortEvent, PortId};
+use super::event::{ConnectionId, Event, Outcome, PortEvent, PortId};
 use super::evidence::Evidence;
 use super::repetitions::Repetitions;
 use super::search::Search;
+use super::series::{Series, Succeeded, Success};
 use crate::base::Moment;
 use crate::report::RefusalKind;
 
@@ -22,6 +23,8 @@ pub(super) struct Way {
     connections: BTreeMap<ConnectionId, Connection>,
     /// Only under `--strict`.
     evidence: Option<Evidence>,
+    /// It is empty while a failed request waits for its repetition.
+    succeeded: Succeeded,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -58,6 +61,7 @@ impl Way {
             contacts: (0..gates).map(|_| Contact::default()).collect(),
             connections: BTreeMap::new(),
             evidence,
+            succeeded: Succeeded::default(),
         }
     }
 
@@ -92,16 +96,59 @@ impl Way {
         if connection.is_over() {
             self.connections.remove(&id);
         }
+        if !self.succeeded.is_empty() && self.has_failures() {
+            self.succeeded.tell(&mut self.contacts, self.evidence.as_mut());
+        }
         warning
     }
 
-    pub(super) fn note_part(&mut self, id: ConnectionId, part: Part<'_>, now: Moment) {
-        let mut context = Context {
+    pub(super) fn note_series(&mut self, id: ConnectionId, series: Series, now: Moment) {
+        if let Some((connection, mut context)) = self.with_context(id, now) {
+            connection.note_series(series, &mut context);
+        }
+    }
+
+    pub(super) fn note_done(&mut self, id: ConnectionId, mut count: usize, now: Moment) {
+        while count > 0 {
+            // The oldest request ends last, and has the usual effects on its connection.
+            let skipped = self
+                .connections
+                .get_mut(&id)
+                .and_then(|own| own.skip_behind_oldest(count - 1));
+            let Some((requests, command)) = skipped else {
+                self.note(id, Event::Finished(Outcome::Done), now);
+                count -= 1;
+                continue;
+            };
+            count -= requests.len();
+            let success = Success {
+                requests,
+                gate: id.port.gate,
+                command,
+            };
+            match self.has_failures() {
+                true => success.tell(&mut self.contacts[id.port.gate], self.evidence.as_mut()),
+                false => self.succeeded.push(success),
+            }
+        }
+    }
+
+    fn has_failures(&self) -> bool {
+        self.contacts.iter().any(Contact::has_resets)
+            || self.evidence.as_ref().is_some_and(Evidence::has_failures)
+    }
+
+    fn with_context(&mut self, id: ConnectionId, now: Moment) -> Option<(&mut Connection, Context<'_>)> {
+        let context = Context {
             contact: &mut self.contacts[id.port.gate],
             evidence: self.evidence.as_mut(),
             now,
         };
-        if let Some(connection) = self.connections.get_mut(&id) {
+        Some((self.connections.get_mut(&id)?, context))
+    }
+
+    pub(super) fn note_part(&mut self, id: ConnectionId, part: Part<'_>, now: Moment) {
+        if let Some((connection, mut context)) = self.with_context(id, now) {
             connection.note_part(part, &mut context);
         }
     }

@@ -198,6 +198,26 @@ impl Writes {
     }
 }
 
+/// For a write that has reached the store outside a transaction. `parts` tells its parts.
+pub(super) fn record_arrived(
+    sent: &Sent,
+    parts: impl FnOnce(&mut dyn FnMut(Part<'_>)),
+    command: CommandLine,
+    repetitions: &mut Repetitions,
+) {
+    let mut writes = Writes::default();
+    let mut client = Client {
+        repetitions,
+        command,
+        database: None,
+        has_left: false,
+        last_failure: None,
+        now: sent.at,
+    };
+    parts(&mut |part| writes.note_part(part, Some(&sent.request), &mut client));
+    writes.settle(0..1, &WriteResult::Arrived, &mut client);
+}
+
 impl Client<'_> {
     /// Takes the writes of these requests from the queue.
     fn record_all(

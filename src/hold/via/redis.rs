@@ -8,6 +8,7 @@ mod cluster;
 mod commands;
 mod effect;
 mod replies;
+mod series;
 mod words;
 
 use std::io;
@@ -17,6 +18,7 @@ use tokio::time::timeout;
 
 use self::commands::{ASK_FOR_OUTAGES, Commands, Kind, Note, describe, presentation};
 use self::replies::Reader;
+use self::series::Finder;
 use self::words::Command;
 use super::one_way::{BUF_BYTES, Broken, OneWay};
 use super::opening::{Link, NotOpened};
@@ -123,7 +125,7 @@ impl Dialect for Redis<'_> {
     async fn requests(&self, client: &mut OneWay, session: &Session<'_, Note>) -> Result<(), Broken> {
         let mut requests = Requests::default();
         let mut commands = Commands::after(self.presented);
-        let mut out = Vec::new();
+        let (mut finder, mut out) = (Finder::default(), Vec::new());
         client.settle(&session.port.term);
         if client.fill(1).await? && client.received[0] == TLS_HANDSHAKE {
             session.port.warn_of_tls("a client begins with TLS");
@@ -132,6 +134,13 @@ impl Dialect for Redis<'_> {
         loop {
             let mut at = 0;
             let is_readable = loop {
+                if !requests.is_passing()
+                    && let len @ 1.. = finder.forward(&client.received[at..], &commands, &mut out, session)
+                {
+                    // The parser may have seen the start of the first command.
+                    (requests, at) = (Requests::default(), at + len);
+                    continue;
+                }
                 match take(
                     &mut requests,
                     &mut commands,
@@ -151,7 +160,8 @@ impl Dialect for Redis<'_> {
                 };
                 session.expect_unreadable("a command that is malformed or too large", note);
             }
-            client.send(&std::mem::take(&mut out)).await?;
+            client.send(&out).await?;
+            out.clear();
             if !is_readable {
                 // The gate tells the client the error.
                 return client.pass_all().await;

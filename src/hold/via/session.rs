@@ -11,6 +11,7 @@ use super::one_way::Broken;
 use super::{Port, peer};
 use crate::hold::verdict::{
     Connection, ConnectionId, Effect, End, Event, Failure, Fingerprint, Outcome, Part, PortEvent, Request,
+    Series,
 };
 
 /// `N` is what the reader of an answer has to know about its request.
@@ -38,11 +39,15 @@ impl<'p, N> Session<'p, N> {
 
     /// For the events that neither add nor end a request.
     pub(super) fn report(&self, event: Event) {
-        let wants_command = self.port.reporter.judge().wants_command(self.id, &event);
+        self.prepare_for(&event);
+        self.port.report_on(self.id, event);
+    }
+
+    fn prepare_for(&self, event: &Event) {
+        let wants_command = self.port.reporter.judge().wants_command(self.id, event);
         if wants_command {
             self.note_command();
         }
-        self.port.report_on(self.id, event);
     }
 
     /// Tells the judge the client's command line, which only `--strict` needs.
@@ -99,6 +104,26 @@ impl<'p, N> Session<'p, N> {
     pub(super) fn expect(&self, request: Request, note: N) {
         self.notes.lock().push_back(note);
         self.report(Event::Sent(request));
+    }
+
+    /// The same for many requests, each with its note.
+    pub(super) fn expect_series(&self, series: Series, notes: impl Iterator<Item = N>) {
+        self.notes.lock().extend(notes);
+        let reporter = &self.port.reporter;
+        reporter.judge().note_series(self.id, series, reporter.now());
+    }
+
+    /// Reports [`Outcome::Done`] for the oldest requests, as long as `is_done` is true for their notes.
+    pub(super) fn finish_while(&self, mut is_done: impl FnMut(&N) -> bool) {
+        let mut notes = self.notes.lock();
+        let count = notes.iter().take_while(|note| is_done(note)).count();
+        notes.drain(..count);
+        drop(notes);
+        if count > 0 {
+            self.prepare_for(&Event::Finished(Outcome::Done));
+            let reporter = &self.port.reporter;
+            reporter.judge().note_done(self.id, count, reporter.now());
+        }
     }
 
     /// Reports how the oldest request has ended, before the client learns it. Returns its note.

@@ -153,3 +153,28 @@ fn redis_cli_and_redis_py_reach_a_gate_with_tls() {
     let inner = "$0 hold --lock 'exec:echo 35' --via V=$V -- python3 -c \"$1\"";
     assert_ends(run(hold(1, &url, inner).arg(program()).arg(python)), 0, "b'a'");
 }
+
+#[test]
+fn a_long_pipeline_passes_whole_and_a_refusal_in_it_is_named() {
+    let (server, gate) = redis::start();
+    let many = [
+        "INCR orders:2",
+        "GET orders:2",
+        "LRANGE orders:3 0 1",
+        "LPUSH orders:2 a",
+    ]
+    .repeat(2000);
+    let (replies, ended) = pipeline(&gate, &many);
+    let round = |n: usize| format!(":{n}\r\n${}\r\n{n}\r\n*0\r\n-WRONGTYPE", n.to_string().len());
+    assert!([1, 999, 2000].iter().all(|n| replies.contains(&round(*n))));
+    assert_ends(ended, 0, "");
+    assert_eq!(server.client().ask("GET orders:2"), "2000");
+
+    assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 new"), "+OK");
+    let commands = [&many[..], &["SET orders:1 old"], &many].concat();
+    assert_ends(
+        pipeline(&gate, &commands).1,
+        76,
+        "SET orders:1 at $V: stale token 33 < 34",
+    );
+}

@@ -1,6 +1,7 @@
 //! Plays jobs without sockets: tables of cases, and random jobs against a model of the store.
 
 mod random;
+mod series;
 mod steps;
 mod tables;
 

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use super::effect::{effect, parts};
 use super::words::{Command, key_of, upper};
 use crate::hold::presented::Presented;
-use crate::hold::verdict::{Request, Target};
+use crate::hold::verdict::{Effect, Request, Target};
 use crate::hold::via::session::Session;
 use crate::wire::resp::addresses::Listing;
 
@@ -56,8 +56,9 @@ pub(super) enum Kind {
     Monitor,
     /// No replies follow, but the server's data.
     Sync,
-    /// It gets an error, or so many confirmations that begin with its name.
-    Subscription(&'static str, usize),
+    /// It gets an error, or so many confirmations that begin with its name. That is the one with this index in
+    /// [`SUBSCRIPTIONS`], because a long pipeline has many notes.
+    Subscription(u8, u32),
 }
 
 impl Commands {
@@ -85,6 +86,30 @@ impl Commands {
 
     pub(super) fn is_in_transaction(&self) -> bool {
         self.is_in_transaction
+    }
+
+    /// The selected database, if the next commands get the usual replies and have the token before them.
+    pub(super) fn database_of_series(&self) -> Option<u64> {
+        let is_usual =
+            !(self.fence.is_empty() || self.replies_off || self.skips_next || self.is_in_transaction);
+        is_usual.then_some(self.database)
+    }
+
+    /// The note for all commands with the name of this one, if they only read or write.
+    pub(super) fn note_in_series(command: &Command<'_>) -> Option<Note> {
+        let name = upper(&command.words, 0);
+        let (request, note) = Commands::default().request(&name, command);
+        let fits = matches!(note.kind, Kind::Plain | Kind::Script)
+            && matches!(request.effect, Effect::Read | Effect::Write(_))
+            && !DEPEND_ON_ARGUMENTS.contains(&&*name);
+        fits.then_some(Note {
+            has_token: true,
+            ..note
+        })
+    }
+
+    pub(super) fn request_in_series(command: &Command<'_>) -> Request {
+        Commands::default().request(&upper(&command.words, 0), command).0
     }
 
     /// Reports a command, or the start of one, and appends what the gate gets for it.
@@ -188,11 +213,11 @@ pub(super) fn presentation(presented: &Presented) -> String {
 }
 
 fn kind(name: &str, words: usize) -> Kind {
-    if let Some(name) = SUBSCRIPTIONS
+    if let Some(index) = SUBSCRIPTIONS
         .iter()
-        .find(|known| known.eq_ignore_ascii_case(name))
+        .position(|known| known.eq_ignore_ascii_case(name))
     {
-        return Kind::Subscription(name, words.max(2) - 1);
+        return Kind::Subscription(index as u8, words.max(2) as u32 - 1);
     }
     match name {
         "MULTI" => Kind::Multi,
@@ -230,6 +255,8 @@ pub(super) const SUBSCRIPTIONS: [&str; 6] = [
     "ssubscribe",
     "sunsubscribe",
 ];
+/// With some arguments, these get no reply, list servers, or wait for data.
+const DEPEND_ON_ARGUMENTS: [&str; 3] = ["REPLCONF", "CLUSTER", "XREADGROUP"];
 pub(super) const ASK_FOR_OUTAGES: &str = "CLIENT REPLY SKIP\r\nFENCE REPORT OUTAGES\r\n";
 const SKIP: &str = "CLIENT REPLY SKIP\r\n";
 /// The commands that change no key. All others count as writes.

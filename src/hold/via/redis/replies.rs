@@ -9,7 +9,7 @@ use crate::hold::via::session::Session;
 use crate::report::{Refusal, RefusalKind};
 use crate::wire::report::{FENCING_PUSH, Fencing};
 use crate::wire::resp::addresses::Awaited;
-use crate::wire::resp::{Frame, ProtocolError, Replies};
+use crate::wire::resp::{Frame, ProtocolError, Replies, short_reply};
 
 #[derive(Default)]
 pub(super) struct Reader {
@@ -49,6 +49,11 @@ impl Reader {
     ) -> Result<usize, ProtocolError> {
         let mut at = 0;
         while at < bytes.len() {
+            if let len @ 1.. = self.take_successes(&bytes[at..], session) {
+                out.extend_from_slice(&bytes[at..at + len]);
+                at += len;
+                continue;
+            }
             let is_data = self.replies.is_between()
                 && bytes[at] != b'-'
                 && session.first_note(|note| note.kind) == Some(Kind::Sync);
@@ -81,6 +86,23 @@ impl Reader {
             }
         }
         Ok(at)
+    }
+
+    /// Reports the whole replies at the start of `bytes` that are simple and no errors. Returns their length.
+    fn take_successes(&self, bytes: &[u8], session: &Session<'_, Note>) -> usize {
+        let is_between = self.replies.is_between() && self.start.is_empty();
+        if !is_between || !self.is_known || self.is_monitor || self.subscribed != [0, 0] {
+            return 0;
+        }
+        let mut rest = bytes;
+        session.finish_while(|note| {
+            let is_plain = matches!(note.kind, Kind::Plain | Kind::Script) && !note.is_muted;
+            let is_done = is_plain && !rest.starts_with(b"-") && !rest.starts_with(b"+QUEUED\r");
+            let len = short_reply(rest).filter(|_| is_done);
+            rest = &rest[len.unwrap_or(0)..];
+            len.is_some()
+        });
+        bytes.len() - rest.len()
     }
 
     /// Whether the rest of the connection is not made of replies.
@@ -181,10 +203,10 @@ impl Reader {
     fn unasked(&self, frame: &Frame, session: &Session<'_, Note>) -> Option<Disposition> {
         let word = frame.word().unwrap_or_default();
         let awaited = session.first_note(|note| note.kind);
-        let is_awaited = matches!(awaited, Some(Kind::Subscription(name, _)) if name.as_bytes() == word);
+        let is_awaited = matches!(awaited, Some(Kind::Subscription(index, _)) if SUBSCRIPTIONS[usize::from(index)].as_bytes() == word);
         match awaited {
-            Some(Kind::Subscription(name, left @ 2..)) if is_awaited => {
-                session.first_note(|note| note.kind = Kind::Subscription(name, left - 1));
+            Some(Kind::Subscription(index, left @ 2..)) if is_awaited => {
+                session.first_note(|note| note.kind = Kind::Subscription(index, left - 1));
             }
             _ if is_awaited => _ = session.finish(Outcome::Done),
             _ => {}
