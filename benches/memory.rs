@@ -188,11 +188,11 @@ fn memory_per_client(case: &Case) -> f64 {
         Backend::Redis => redis(),
         other => (serve(other), None),
     };
-    let (port, gate, _folder) = start(case.listener, backend);
-    let mut clients: Vec<Client> = (0..FEW).map(|_| client(port, case)).collect();
-    let few = settled_kib(&gate, &mut clients, case);
-    clients.extend((FEW..MANY).map(|_| client(port, case)));
-    let many = settled_kib(&gate, &mut clients, case);
+    let [few, many] = [FEW, MANY].map(|count| {
+        let (port, gate, _folder) = start(case.listener, backend);
+        let mut clients: Vec<Client> = (0..count).map(|_| client(port, case)).collect();
+        settled_kib(&gate, &mut clients, case)
+    });
     (many - few) / (MANY - FEW) as f64
 }
 
@@ -201,7 +201,7 @@ fn start(listener: &str, backend: u16) -> (u16, Process, TempDir) {
     let folder = tempfile::tempdir().unwrap();
     let (port, config) = (free_port(), folder.path().join("fencegate.yaml"));
     let text = format!(
-        "version: 1\nstore: {{ kind: memory }}\nadmin: {{ bind: \"127.0.0.1:{}\" }}\nlisteners:\n  - name: l\n    bind: \"127.0.0.1:{port}\"\n{}",
+        "version: 1\nmax_pipeline_bytes: 1MiB\nstore: {{ kind: memory }}\nadmin: {{ bind: \"127.0.0.1:{}\" }}\nlisteners:\n  - name: l\n    bind: \"127.0.0.1:{port}\"\n{}",
         free_port(),
         listener.replace("BACKEND", &backend.to_string())
     );
@@ -224,7 +224,7 @@ fn client(port: u16, case: &Case) -> Client {
     Client { socket, at: 0 }
 }
 
-/// Sends until the gate accepts no more and its memory has stopped growing. Returns its resident memory.
+/// Sends until the gate accepts no more and its memory has stopped growing. Returns the peak of its resident memory.
 fn settled_kib(gate: &Process, clients: &mut [Client], case: &Case) -> f64 {
     let piece = case.again.repeat(64 * 1024 / case.again.len().max(1));
     let (mut last, mut since) = (0.0, Instant::now());
@@ -233,6 +233,8 @@ fn settled_kib(gate: &Process, clients: &mut [Client], case: &Case) -> f64 {
         for client in clients.iter_mut().filter(|_| !piece.is_empty()) {
             match client.socket.write(&piece.as_bytes()[client.at..]) {
                 Ok(taken) => client.at = (client.at + taken) % piece.len(),
+                // The budget for pipelines is full.
+                Err(_) if matches!(case.backend, Backend::Redis) => {}
                 Err(error) => assert_eq!(error.kind(), ErrorKind::WouldBlock, "{error}"),
             }
         }
@@ -242,7 +244,7 @@ fn settled_kib(gate: &Process, clients: &mut [Client], case: &Case) -> f64 {
             (last, since) = (now, Instant::now());
         }
     }
-    gate.resident_kib()
+    gate.resident_kib().max(last)
 }
 
 fn redis() -> (u16, Option<Process>) {

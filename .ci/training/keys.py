@@ -71,6 +71,15 @@ def pipelines(client: Client) -> None:
             connection.ask(*(["MULTI", *commands, "EXEC"] if step % 10 == 0 else commands))
 
 
+def loads(client: Client) -> None:
+    """Long pipelines, whose commands can share their flights."""
+    with closing(Connection(client.port)) as connection:
+        connection.ask(f"FENCE {TOKEN}")
+        for _ in range(client.steps):
+            commands = [any_command(client) for _ in range(20)]
+            connection.ask(*(command for command in commands for _ in range(client.dice.randrange(1, 90))))
+
+
 def transactions(client: Client) -> None:
     """Most go alone, and some in a pipeline."""
     with closing(Connection(client.port)) as connection:

@@ -31,6 +31,7 @@ LOADS: list[tuple[Callable[[Client], None], str, int]] = [
     (web.raises, "HTTP", 200),
     (keys.single, "REDIS", 2000),
     (keys.pipelines, "REDIS", 250),
+    (keys.loads, "REDIS", 3),
     (keys.transactions, "REDIS_TRANSACTIONS", 600),
     (keys.streams, "TCP", 150),
     (sql.postgres_sessions, "POSTGRES", 350),

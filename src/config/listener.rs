@@ -73,6 +73,8 @@ pub struct Listener {
     pub(crate) access: Access,
     /// What the `version` of its configuration means.
     pub(crate) behaviour: Behaviour,
+    /// The key of its configuration, which all listeners share.
+    pub(crate) max_pipeline_bytes: usize,
     /// The role with which the gate logs in to S3. The server renews its keys.
     pub(crate) role: Option<Arc<Role>>,
     /// The warnings about its whole configuration, for the admin address.
@@ -235,6 +237,7 @@ impl ListenerKeys {
             own_password: reader.own_password.take(),
             access: reader.access.clone(),
             behaviour: reader.behaviour,
+            max_pipeline_bytes: reader.max_pipeline_bytes,
             all_warnings: OnceLock::new(),
             session_keys: OnceLock::new(),
             common: Arc::clone(&reader.common),

@@ -278,6 +278,7 @@ fn read_root<S>(
     let entries = keys.as_ref().and_then(|keys| keys.locks.as_deref());
     reader.guards = locks::guards(entries.unwrap_or_default());
     reader.behaviour = keys.as_ref().map(|keys| keys.version).unwrap_or_default();
+    reader.max_pipeline_bytes = keys.as_ref().map_or(0, |keys| keys.max_pipeline_bytes);
     let listeners = listener::read(reader, &map, protocols, admin);
     let (keys, listeners) = (keys?, listeners?);
     unasked::check(reader, &listeners);

@@ -12,7 +12,7 @@ use super::reader::Reader;
 use super::secret;
 use super::store::StoreKeys;
 use super::tls::ServerTlsKeys;
-use super::values::{Bind, Count, File, Flag, Span, show_duration};
+use super::values::{Bind, Count, File, Flag, MemorySize, Span, show_duration};
 use super::version::Version;
 use crate::base::Secret;
 use crate::net::ServerTls;
@@ -56,6 +56,10 @@ section! {
         /// largest settle_after plus 15s. Give systemd (TimeoutStopSec) or Kubernetes
         /// (terminationGracePeriodSeconds) more time than drain_delay and shutdown_timeout together.
         shutdown_timeout: Optional<Span> => "75s",
+        /// The memory for long Redis pipelines, for all connections together. Many libraries send a whole pipeline
+        /// before they read a reply, and fencegate keeps the commands that it can't send yet. Past this limit, the
+        /// connection with most of them gets errors for these commands, and ends.
+        max_pipeline_bytes: MemorySize = "512MiB",
         /// Which lock guards which resource. A token that names its lock only counts for that lock's resources.
         /// With a url, fencegate also watches and asks the lock service.
         locks: Optional<List<LockKeys>>,

@@ -131,6 +131,8 @@ pub struct Reader {
     pub(super) guards: Arc<Guards>,
     /// What `version` means. It is read before the listeners too.
     pub(crate) behaviour: Behaviour,
+    /// So is this key.
+    pub(super) max_pipeline_bytes: usize,
     pub(super) common: Arc<super::Common>,
     /// Each value with its path.
     pub(super) shown: Vec<(String, Json)>,

@@ -43,7 +43,7 @@ pub use self::explain::{Asked, Lines};
 pub(crate) use self::login::{LoginFailure, ONLY_READS};
 pub use self::origin::{Origin, read_proxy_header};
 pub use self::phase::Phase;
-pub(crate) use self::session_state::{SessionState, TrackedSession};
+pub(crate) use self::session_state::{Held, HolderKey, SessionState, TrackedSession};
 use self::sessions::OpenSessions;
 pub(crate) use self::sessions::{OUTDATED, OpenSession};
 pub(crate) use self::siblings::Siblings;

@@ -1,7 +1,8 @@
-//! The database and TCP sessions of a listener, as a stop sees them: who they are, and whether they could be closed
+//! The sessions of a listener, as a stop sees them: who they are, and whether they could be closed
 //! without harm. No fence depends on this, and a stop looks again and again, so the flags need no ordering.
 //!
-//! A transaction of Redis that waits for its client counts as a session that is never at rest.
+//! A transaction of Redis that waits for its client counts as a session that is never at rest. A request of HTTP
+//! with a token counts as a holder's session, and so does a Redis connection under `stop_waits_for_sessions`.
 
 use std::net::IpAddr;
 use std::ops::Deref;
@@ -13,8 +14,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::base::{Token, TokenFormat};
 use crate::config::Listener;
+use crate::decide::rules::Missing;
 use crate::decide::rules::verdict::Claims;
+use crate::marks::keeper::{Ask, Keeper};
 use crate::observe::statement::Stated;
 
 /// The open sessions of one listener. They are a part of the public [`super::Phase`], which has to stay `UnwindSafe`.
@@ -37,6 +41,9 @@ pub(crate) struct SessionState {
     /// It was at rest since [`SessionState::watch`].
     has_rested: AtomicBool,
     closes_at_rest: AtomicBool,
+    /// It stands for the requests of one connection or stream, one after the other.
+    is_of_requests: bool,
+    is_between_requests: AtomicBool,
     has_ended: AtomicBool,
     ending: Notify,
 }
@@ -45,17 +52,100 @@ pub(crate) struct SessionState {
 struct Client {
     address: IpAddr,
     stated: Arc<Stated>,
-    /// The first resource for which the whole session has a token, and that token.
-    holds: Option<Box<(String, String)>>,
+    holds: Option<Box<Holding>>,
+}
+
+/// A token that counts for a whole session or request.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Held<'a> {
+    /// One of its resources. A Redis connection has none before its first key.
+    pub(crate) resource: Option<&'a str>,
+    pub(crate) token: Token,
+    pub(crate) format: TokenFormat,
+}
+
+/// A copy of a [`Held`].
+#[derive(Clone, Debug)]
+pub(crate) struct Holding {
+    /// Empty if it is not known.
+    resource: String,
+    pub(crate) token: Token,
+    format: TokenFormat,
+}
+
+/// Different locks can give the same number. So two sessions have the same holder only if they have one of these in
+/// common, beside their token.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum HolderKey {
+    Resource(String),
+    Holder(Vec<u8>),
+    Lock(Vec<u8>),
+}
+
+impl<'a> Held<'a> {
+    /// The first claim with a token.
+    #[inline]
+    pub(crate) fn in_claims(claims: &'a Claims) -> Option<Held<'a>> {
+        claims.all().find_map(|claim| {
+            Some(Held {
+                resource: Some(claim.resource),
+                token: claim.token?,
+                format: claim.format,
+            })
+        })
+    }
+}
+
+impl Holding {
+    fn of(held: Held<'_>) -> Box<Holding> {
+        Box::new(Holding {
+            resource: held.resource.unwrap_or_default().to_owned(),
+            token: held.token,
+            format: held.format,
+        })
+    }
+
+    fn resource(&self) -> Option<&str> {
+        Some(&*self.resource).filter(|name| !name.is_empty())
+    }
+
+    /// Whether a newer holder has come.
+    pub(crate) fn is_stale(&self, keeper: &Keeper) -> bool {
+        let ask = |name| Ask::new(name, Some(self.token), Missing::Deny, self.format, None);
+        self.resource()
+            .is_some_and(|name| keeper.fences.has_overtaken(&ask(name)))
+    }
 }
 
 impl SessionStates {
     /// Adds a new session. It is busy until it says otherwise.
     pub(crate) fn track(&self, listener: &Listener) -> TrackedSession {
+        self.add(listener, SessionState::default())
+    }
+
+    /// Adds a session that counts only for its token.
+    pub(crate) fn track_holder(&self, listener: &Listener) -> TrackedSession {
+        let tracked = self.track(listener);
+        tracked.set_at_rest(true);
+        tracked
+    }
+
+    /// The same for requests. Each lasts from [`TrackedSession::describe_holder`] to [`TrackedSession::end_request`].
+    #[cold]
+    pub(crate) fn track_requests(&self, listener: &Listener) -> TrackedSession {
+        let state = SessionState {
+            is_at_rest: true.into(),
+            is_of_requests: true,
+            ..SessionState::default()
+        };
+        self.add(listener, state)
+    }
+
+    fn add(&self, listener: &Listener, state: SessionState) -> TrackedSession {
         let state = Arc::new(SessionState {
             listener: Arc::clone(&listener.name),
             settle_after: listener.upstream.settle_after,
-            ..SessionState::default()
+            ..state
         });
         let mut all = self.0.lock();
         if all.len() == all.capacity() {
@@ -75,15 +165,46 @@ impl SessionStates {
 impl TrackedSession {
     /// Says who the client is. `claims` are those of the whole session, and not of one transaction.
     pub(crate) fn describe(&self, address: IpAddr, stated: Arc<Stated>, claims: &Claims) {
-        let holds = claims.all().find_map(|claim| {
-            let token = claim.format.show(claim.token?);
-            Some(Box::new((claim.resource.to_owned(), token.to_string())))
-        });
         *self.client.lock() = Some(Client {
             address,
             stated,
-            holds,
+            holds: Held::in_claims(claims).map(Holding::of),
         });
+    }
+
+    /// The same for a client that may do this with each request. Usually it needs no new memory.
+    #[inline]
+    pub(crate) fn describe_holder(&self, address: IpAddr, stated: &Stated, held: Held<'_>) {
+        self.is_between_requests.store(false, Ordering::Relaxed);
+        let mut client = self.client.lock();
+        if let Some(known) = client.as_mut().filter(|known| *known.stated == *stated)
+            && let Some(holding) = &mut known.holds
+        {
+            held.resource
+                .unwrap_or_default()
+                .clone_into(&mut holding.resource);
+            (known.address, holding.token, holding.format) = (address, held.token, held.format);
+            return;
+        }
+        *client = Some(Client {
+            address,
+            stated: Arc::new(stated.clone()),
+            holds: Some(Holding::of(held)),
+        });
+    }
+
+    #[inline]
+    pub(crate) fn end_request(&self) {
+        self.is_between_requests.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether this would tell nothing new.
+    pub(crate) fn has(&self, held: Held<'_>) -> bool {
+        let client = self.client.lock();
+        let holding = client.as_ref().and_then(|client| client.holds.as_deref());
+        holding.is_some_and(|own| {
+            own.token == held.token && held.resource.is_none_or(|name| name == own.resource)
+        })
     }
 
     /// A session is at rest if it has no open statement or transaction, or if no bytes have moved lately.
@@ -103,7 +224,7 @@ impl TrackedSession {
 }
 
 impl SessionState {
-    /// From now on [`SessionState::is_awaited`] is about the present transaction, or else the next one.
+    /// From now on [`SessionState::is_busy`] is about the present transaction, or else the next one.
     pub(crate) fn watch(&self) {
         self.has_rested.store(false, Ordering::Relaxed);
     }
@@ -114,10 +235,47 @@ impl SessionState {
         self.watch();
     }
 
-    /// Whether it is a holder's, or is in the watched transaction. A newer holder ends the session of a stale one.
-    pub(crate) fn is_awaited(&self) -> bool {
-        let is_busy = !self.is_at_rest.load(Ordering::Relaxed) && !self.has_rested.load(Ordering::Relaxed);
-        !self.has_ended.load(Ordering::Relaxed) && (is_busy || self.is_holder())
+    /// Whether it is in the watched transaction.
+    pub(crate) fn is_busy(&self) -> bool {
+        let flags = [&self.is_at_rest, &self.has_rested, &self.has_ended];
+        !flags.iter().any(|flag| flag.load(Ordering::Relaxed))
+    }
+
+    /// Its token, while the session or request lasts.
+    pub(crate) fn holding(&self) -> Option<Holding> {
+        if self.has_ended.load(Ordering::Relaxed) || self.is_between_requests.load(Ordering::Relaxed) {
+            return None;
+        }
+        self.client.lock().as_ref()?.holds.as_deref().cloned()
+    }
+
+    /// Empty unless this is the session's latest token.
+    pub(crate) fn holder_keys(&self, token: Token) -> Vec<HolderKey> {
+        let client = self.client.lock();
+        let Some(Client {
+            stated,
+            holds: Some(holding),
+            ..
+        }) = &*client
+        else {
+            return Vec::new();
+        };
+        if holding.token != token {
+            return Vec::new();
+        }
+        let (holder, lock) = stated.labels();
+        let keys = [
+            holding
+                .resource()
+                .map(|name| HolderKey::Resource(name.to_owned())),
+            (!holder.is_empty()).then(|| HolderKey::Holder(holder.to_vec())),
+            (!lock.is_empty()).then(|| HolderKey::Lock(lock.to_vec())),
+        ];
+        keys.into_iter().flatten().collect()
+    }
+
+    pub(crate) fn is_of_requests(&self) -> bool {
+        self.is_of_requests
     }
 
     pub(crate) fn is_described(&self) -> bool {
@@ -143,14 +301,15 @@ impl SessionState {
         };
         let said = client.stated.decoded();
         let said = said.as_deref();
+        let holds = client.holds.as_deref();
         tracing::info!(
             listener = &*self.listener,
             client = %client.address,
             login = said.and_then(|said| said.login.as_deref()),
             holder = said.and_then(|said| said.holder.as_deref()),
-            resource = client.holds.as_deref().map(|(resource, _)| resource),
-            token = client.holds.as_deref().map(|(_, token)| token),
-            busy = !self.is_at_rest.load(Ordering::Relaxed),
+            resource = holds.and_then(Holding::resource),
+            token = holds.map(|holding| holding.format.show(holding.token).to_string()),
+            busy = self.is_of_requests || !self.is_at_rest.load(Ordering::Relaxed),
             "{message}"
         );
     }

@@ -1,5 +1,5 @@
 //! What a client says about itself: who it is, and which lock its token comes from. The gate can't check a
-//! statement. It only shows it, and no decision depends on it. The name of the client's login is kept beside it.
+//! statement. It shows it, and no fence depends on it. The name of the client's login is kept beside it.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Weak};
@@ -68,6 +68,11 @@ impl Stated {
         self.login.clear();
         self.holder.clear();
         self.lock.clear();
+    }
+
+    /// Who the client says it is, and the lock that it names. Each is empty if it says nothing.
+    pub(crate) fn labels(&self) -> (&[u8], &[u8]) {
+        (&self.holder, &self.lock)
     }
 
     /// The statement for people; `None` if the client has said nothing.

@@ -314,7 +314,7 @@ impl Listeners {
         }
     }
 
-    /// The open database and TCP sessions.
+    /// The sessions that a stop may have to wait for.
     pub fn sessions(&self) -> Vec<Arc<SessionState>> {
         self.phases().flat_map(|phase| phase.sessions.open()).collect()
     }

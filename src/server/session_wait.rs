@@ -1,47 +1,78 @@
-//! Which database and TCP sessions a stop with `version: 2` waits for, and for how long.
+//! Which sessions a stop with `version: 2` waits for, and for how long.
 //!
-//! Only the sessions count that were open when the wait began. First it waits for those of holders, and for one
-//! transaction of each other session. A busy pool is never idle as a whole. So after that, each session ends in its
-//! next pause.
+//! First it waits for the holders that are present when it begins, until none of them has a session or a request left.
+//! A job may open its next one before it closes the last, so later ones count too. It also waits for one transaction of
+//! each other session. A busy pool is never idle as a whole. So after that, each session ends in its next pause.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::gate::SessionState;
+use super::listeners::Listeners;
+use crate::base::Token;
+use crate::gate::{HolderKey, SessionState};
+use crate::marks::keeper::CurrentKeeper;
 
-#[derive(Debug)]
-pub struct SessionWait {
-    sessions: Vec<Arc<SessionState>>,
+pub struct SessionWait<'a> {
+    current_keeper: &'a CurrentKeeper,
+    sessions: Vec<Awaited>,
+    /// The holders whose later sessions count.
+    holders: HashSet<(Token, HolderKey)>,
+    follows_holders: bool,
     until: Instant,
     closes_at_rest: bool,
 }
 
-impl SessionWait {
-    /// For those of these sessions whose clients have spoken.
-    pub fn begin(mut sessions: Vec<Arc<SessionState>>, shutdown_timeout: Duration) -> SessionWait {
+struct Awaited {
+    session: Arc<SessionState>,
+    /// A session that goes on with another token is a new holder's.
+    token: Option<Token>,
+}
+
+impl<'a> SessionWait<'a> {
+    /// For the sessions whose clients have spoken.
+    pub fn begin(
+        listeners: &Listeners,
+        current_keeper: &'a CurrentKeeper,
+        shutdown_timeout: Duration,
+    ) -> Self {
+        let mut sessions = listeners.sessions();
         sessions.retain(|session| session.is_described());
+        sessions.retain(|session| !session.is_of_requests() || session.holding().is_some());
         let settle_after = sessions.iter().map(|session| session.settle_after).max();
         let patience = patience(shutdown_timeout, settle_after.unwrap_or_default());
-        SessionWait::until(Instant::now() + patience, sessions)
+        let mut wait = SessionWait::until(Instant::now() + patience, sessions, current_keeper);
+        wait.holders = wait.sessions.iter().flat_map(Awaited::holder).collect();
+        wait.follows_holders = true;
+        wait
     }
 
     /// The short wait for sessions that have begun since this one did. Without it, a new holder would be cut in its
     /// login, because it ends the last session that the stop has waited for.
-    pub fn for_newcomers(&self, sessions: Vec<Arc<SessionState>>) -> SessionWait {
-        SessionWait::until(self.until.min(Instant::now() + NEWCOMERS_MAX), sessions)
+    pub fn for_newcomers(&self, listeners: &Listeners) -> SessionWait<'a> {
+        let mut sessions = listeners.sessions();
+        sessions.retain(|session| !session.is_of_requests());
+        let until = self.until.min(Instant::now() + NEWCOMERS_MAX);
+        SessionWait::until(until, sessions, self.current_keeper)
     }
 
-    fn until(until: Instant, sessions: Vec<Arc<SessionState>>) -> SessionWait {
+    fn until(until: Instant, sessions: Vec<Arc<SessionState>>, current_keeper: &'a CurrentKeeper) -> Self {
         sessions.iter().for_each(|session| session.watch());
         SessionWait {
-            sessions,
+            current_keeper,
+            sessions: sessions.into_iter().map(Awaited::of).collect(),
+            holders: HashSet::new(),
+            follows_holders: false,
             until,
             closes_at_rest: false,
         }
     }
 
     /// Waits for at most `pause`. False if the wait is over.
-    pub async fn goes_on(&mut self, pause: Duration) -> bool {
+    pub async fn goes_on(&mut self, listeners: &Listeners, pause: Duration) -> bool {
+        if self.awaited().next().is_none() {
+            self.follow_holders(listeners);
+        }
         if self.awaited().next().is_none() {
             self.close_at_rest();
         }
@@ -53,10 +84,31 @@ impl SessionWait {
         true
     }
 
+    /// Takes up the later sessions of the present holders. A holder without any has left for good.
+    fn follow_holders(&mut self, listeners: &Listeners) {
+        if !self.follows_holders {
+            return;
+        }
+        // A Redis connection may have used its first resource since.
+        self.holders
+            .extend(self.sessions.iter().flat_map(Awaited::holder));
+        let holders = std::mem::take(&mut self.holders);
+        self.sessions.retain(|awaited| awaited.token.is_none());
+        for awaited in listeners.sessions().into_iter().map(Awaited::of) {
+            if awaited.holder().any(|key| holders.contains(&key)) {
+                self.holders.extend(awaited.holder());
+                self.sessions.push(awaited);
+            }
+        }
+        self.follows_holders = !self.holders.is_empty();
+    }
+
     /// From now on the sessions end between two transactions, except those of holders.
     pub fn close_at_rest(&mut self) {
         if !std::mem::replace(&mut self.closes_at_rest, true) {
-            self.sessions.iter().for_each(|session| session.close_at_rest());
+            self.sessions
+                .iter()
+                .for_each(|awaited| awaited.session.close_at_rest());
         }
     }
 
@@ -86,7 +138,29 @@ impl SessionWait {
     }
 
     fn awaited(&self) -> impl Iterator<Item = &Arc<SessionState>> {
-        self.sessions.iter().filter(|session| session.is_awaited())
+        let keeper = self.current_keeper.get();
+        let counts = move |Awaited { session, token }: &&Awaited| {
+            let holding = session.holding().filter(|now| Some(now.token) == *token);
+            session.is_busy() || holding.is_some_and(|holding| !holding.is_stale(&keeper))
+        };
+        self.sessions
+            .iter()
+            .filter(counts)
+            .map(|awaited| &awaited.session)
+    }
+}
+
+impl Awaited {
+    fn of(session: Arc<SessionState>) -> Awaited {
+        let token = session.holding().map(|holding| holding.token);
+        Awaited { session, token }
+    }
+
+    /// Each way to know its holder again.
+    fn holder(&self) -> impl Iterator<Item = (Token, HolderKey)> {
+        let keys = self.token.map(|token| (token, self.session.holder_keys(token)));
+        keys.into_iter()
+            .flat_map(|(token, keys)| keys.into_iter().map(move |key| (token, key)))
     }
 }
 

@@ -27,7 +27,7 @@ pub struct Stop<'a> {
     pub is_planned: bool,
 }
 
-impl Stop<'_> {
+impl<'a> Stop<'a> {
     pub async fn run(mut self, signals: &mut Signals) {
         self.current_keeper.etcd().announce_stop();
         let is_hurried = self.is_planned && !self.wait_for_drain_delay(signals).await;
@@ -52,11 +52,11 @@ impl Stop<'_> {
         signal.is_err()
     }
 
-    async fn wait_for_sessions(&mut self, is_hurried: bool, signals: &mut Signals) -> SessionWait {
+    async fn wait_for_sessions(&mut self, is_hurried: bool, signals: &mut Signals) -> SessionWait<'a> {
         if self.does_another_gate_serve() {
             self.listeners.stop_accepting().await;
         }
-        let mut wait = SessionWait::begin(self.listeners.sessions(), self.config.shutdown_timeout);
+        let mut wait = SessionWait::begin(self.listeners, self.current_keeper, self.config.shutdown_timeout);
         if is_hurried {
             wait.give_up();
         }
@@ -73,11 +73,11 @@ impl Stop<'_> {
     }
 
     /// The wait can take hours, and other gates come and go. New clients are served here while no other gate does that.
-    async fn serve_during(&mut self, wait: &mut SessionWait) {
+    async fn serve_during(&mut self, wait: &mut SessionWait<'_>) {
         let begun = Instant::now();
         let mut accepts_until = begun;
         let mut log_at = begun;
-        while wait.goes_on(LOOK_AGAIN).await {
+        while wait.goes_on(self.listeners, LOOK_AGAIN).await {
             let now = Instant::now();
             if now < begun + LONG {
                 continue;
@@ -119,7 +119,7 @@ impl Stop<'_> {
     }
 
     /// Closes the listeners, and waits until all work has ended, or until the deadline.
-    async fn finish_work(&mut self, sessions: Option<SessionWait>, deadline: Instant) {
+    async fn finish_work(&mut self, sessions: Option<SessionWait<'_>>, deadline: Instant) {
         // A gate with its own marks and without `drain_delay` has no overtime. If another gate serves, nobody waits for
         // a hand-over.
         let has_overtime = self.is_planned
@@ -132,8 +132,8 @@ impl Stop<'_> {
         }
         if let Some(earlier) = sessions {
             self.listeners.stop_accepting().await;
-            let mut wait = earlier.for_newcomers(self.listeners.sessions());
-            while wait.goes_on(LOOK_AGAIN).await {}
+            let mut wait = earlier.for_newcomers(self.listeners);
+            while wait.goes_on(self.listeners, LOOK_AGAIN).await {}
             wait.log_unfinished();
             self.listeners.hurry();
         }

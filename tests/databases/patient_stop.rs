@@ -13,6 +13,7 @@ for_both!(
     idle_holder_goes_on_and_the_log_names_it,
     transaction_is_waited_for_and_an_idle_pool_is_not,
     new_holder_gets_in_and_does_not_extend_the_wait,
+    later_session_of_a_present_holder_is_waited_for,
     busy_pool_does_not_keep_the_stop_waiting,
     second_signal_ends_the_wait_cleanly,
     wait_ends_in_time_for_a_clean_stop,
@@ -73,6 +74,18 @@ fn new_holder_gets_in_and_does_not_extend_the_wait(db: &Database) {
     assert!(old.ask(&insert(33)).is_err());
     assert!(gate.wait().success());
     assert_eq!(db.final_writes(), [34]);
+}
+
+fn later_session_of_a_present_holder_is_waited_for(db: &Database) {
+    let mut gate = patient(db.setup("")).start(db.port);
+    let first = db.holder(&gate, 33);
+    begin_stop(&gate);
+    let mut second = db.holder(&gate, 33);
+    drop(first);
+    sleep(Duration::from_millis(3500));
+    second.run(&insert(33));
+    drop(second);
+    assert!(gate.wait().success());
 }
 
 fn busy_pool_does_not_keep_the_stop_waiting(db: &Database) {

@@ -175,6 +175,11 @@ impl Client {
         self.reader.get_mut().write(bytes)
     }
 
+    /// For a thread that sends while this one reads.
+    pub fn sender(&self) -> TcpStream {
+        self.reader.get_ref().try_clone().unwrap()
+    }
+
     pub fn give_up_sending_after(&self, patience: Duration) {
         self.reader.get_ref().set_write_timeout(Some(patience)).unwrap();
     }

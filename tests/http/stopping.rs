@@ -184,3 +184,31 @@ fn another_signal_ends_a_stop_that_still_serves() {
     assert!(held.join().unwrap().is_err());
     stub.release("old");
 }
+
+#[test]
+fn a_stop_waits_for_a_holder_whose_uploads_overlap_but_not_for_a_new_holder() {
+    let setup = Setup::default().version(2).top("drain_delay: 10ms");
+    let (stub, mut gate) = start_with(setup.top("shutdown_timeout: 10m"));
+    let begin = |target: &str, token, lock| {
+        let mut upload = Conn::open(gate.port);
+        let fields = [("Fencing-Lock", lock), ("Expect", "100-continue")];
+        upload.send(head("PUT", target, Some(token), Some(1), &fields));
+        assert!(upload.read_head().unwrap().contains(" 100 "));
+        upload
+    };
+    let mut upload = begin("/orders/0", 5, "nightly");
+    gate.signal(libc::SIGTERM);
+    gate.wait_for_log("the stop waits for a session");
+    // More than the rounds in which a stop waits for any requests.
+    for n in 1..=8 {
+        std::thread::sleep(Duration::from_millis(400));
+        let next = begin(&format!("/orders/{n}"), 5, "nightly");
+        std::mem::replace(&mut upload, next).send("a").reply().is_ok();
+    }
+    let mut other = begin("/users/1", 5, "another");
+    upload.send("a").reply().is_ok();
+    gate.wait_for_log("goes on serving");
+    other.send("a").reply().is_ok();
+    assert!(gate.wait().success());
+    assert_eq!(stub.tokens().len(), 10);
+}

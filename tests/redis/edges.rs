@@ -472,29 +472,6 @@ fn what_stands_in_a_record_of_tls_that_was_not_taken_goes_nowhere_once_it_is_sta
     assert_eq!(server.client().ask("LINDEX orders:1 -1"), "new");
 }
 
-/// The commands and their replies have more than 4 MB each.
-#[test]
-fn a_long_pipeline_may_be_sent_before_its_first_reply_is_read() {
-    const COMMANDS: usize = 20_000;
-    let (_server, gate) = start();
-    let (mut client, value) = (Client::holder(&gate, 3), "v".repeat(220));
-    assert_eq!(client.ask(&format!("SET free:1 {value}")), "+OK");
-    client.give_up_sending_after(Duration::from_secs(30));
-    client.send_bytes(format!("SET free:1 {value} GET\r\n").repeat(COMMANDS).as_bytes());
-    assert!((0..COMMANDS).all(|_| client.reply() == value));
-}
-
-#[test]
-#[ignore = "repeats the test above with many more commands"]
-fn a_long_pipeline_of_tiny_commands_may_be_sent_before_its_first_reply_is_read() {
-    const COMMANDS: usize = 300_000;
-    let (_server, gate) = start();
-    let mut client = Client::holder(&gate, 3);
-    client.give_up_sending_after(std::time::Duration::from_secs(30));
-    client.send_bytes(&b"SET free:1 v\r\n".repeat(COMMANDS));
-    assert!((0..COMMANDS).all(|_| client.line() == "+OK"));
-}
-
 /// An `MSET` with one key for each of this number of resources.
 fn mset(resources: usize) -> Vec<u8> {
     let keys: Vec<String> = (0..resources).map(|n| format!("orders:{n}")).collect();

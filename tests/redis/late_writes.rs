@@ -546,20 +546,15 @@ fn a_push_in_the_middle_of_a_reply_is_none_of_its_elements() {
 }
 
 #[test]
-fn who_reads_no_answers_of_the_gates_own_can_not_send_for_ever() {
+fn the_gate_keeps_few_answers_of_its_own_for_a_client_that_does_not_read() {
+    // Their answers have 26 MB.
+    const COMMANDS: usize = 500_000;
     let (_server, gate) = start();
-    let mut client = Client::of(gate.port);
-    client.give_up_sending_after(Duration::from_secs(3));
-    let commands = b"FENCE\r\n".repeat(64 * 1024);
-    let mut sent = 0;
-    while let Ok(taken) = client.try_send(&commands[sent % commands.len()..]) {
-        sent += taken;
-        assert!(
-            sent < 40 * 1024 * 1024,
-            "the gate keeps answers without a limit for a client that doesn't read"
-        );
-    }
-    for _ in 0..sent / b"FENCE\r\n".len() {
+    let (mut client, before) = (Client::of(gate.port), gate.memory_kib("VmHWM"));
+    client.send_bytes(&b"FENCE\r\n".repeat(COMMANDS));
+    std::thread::sleep(Duration::from_secs(3));
+    assert!(gate.growth_kib("VmHWM", before) < 12 * 1024);
+    for _ in 0..COMMANDS {
         assert_eq!(
             client.line(),
             "-ERR wrong number of arguments for 'fence' command"

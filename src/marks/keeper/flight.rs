@@ -146,6 +146,15 @@ impl<'k> Flight<'k> {
         Flight::of(None, Kind::Free, FenceRefs::None)
     }
 
+    /// A flight for another request with the same admission. It has to commit by itself, so whatever has cut this flight
+    /// cuts it too.
+    pub(crate) fn twin(&self) -> Flight<'k> {
+        let fence_refs = self.fence_refs.iter().map(FenceRef::again).collect();
+        let mut twin = Flight::of(self.keeper, self.kind, fence_refs);
+        (twin.epoch, twin.settle_after) = (self.epoch, self.settle_after);
+        twin
+    }
+
     /// Sets how long a doubt lasts if the answer of this flight is lost (A4).
     #[inline(always)]
     #[must_use]

@@ -130,6 +130,13 @@ impl RedisRules {
         })
     }
 
+    /// Whether one rule takes this command, whatever its keys are.
+    pub(crate) fn ignores_keys_of(&self, command: &str) -> bool {
+        let first = self.rules.iter().find(|rule| rule.takes_command(command));
+        self.former.is_empty()
+            && first.is_some_and(|rule| rule.takes_by_name() && rule.action == Action::Fence)
+    }
+
     /// Whether a rule for commands without keys has this name among its commands.
     pub(crate) fn names_keyless(&self, name: &str) -> bool {
         let by_name = self.samples().filter(|rule| rule.takes_by_name());

@@ -39,6 +39,7 @@ use super::{Core, Gate};
 use crate::base::{Buf, ClientCert};
 use crate::decide::rules::{self, Rule, Scratch};
 use crate::gate::upstream::Conn;
+use crate::gate::{Held, TrackedSession};
 use crate::net::Alarm;
 use crate::observe::Uncompared;
 use crate::report::Report;
@@ -84,7 +85,25 @@ impl<S: ClientSide> Client<'_, S> {
             drop(flight);
             return Box::pin(self.grant(plan.facts, plan.rule)).await;
         }
-        self.forward(&keeper.0, &mut plan, flight).await
+        let tracked = self.track();
+        let next = self.forward(&keeper.0, &mut plan, flight).await;
+        if let Some(tracked) = tracked {
+            tracked.end_request();
+            self.space.tracked = Some(tracked);
+        }
+        next
+    }
+
+    /// Shows a request with a token to a stop, which waits for its holder.
+    #[inline]
+    fn track(&mut self) -> Option<TrackedSession> {
+        let (gate, space) = (self.gate, &mut *self.space);
+        gate.listener.behaviour.stops_patiently.then_some(())?;
+        let held = Held::in_claims(&space.scratch.claims)?;
+        let tracked =
+            (space.tracked.take()).unwrap_or_else(|| gate.phase.sessions.track_requests(&gate.listener));
+        tracked.describe_holder(self.peer.address, &space.line.stated, held);
+        Some(tracked)
     }
 
     /// Whether the listener's role, if it has one, has credentials that are still valid.
@@ -128,6 +147,8 @@ pub struct Workspace {
     origin: Origin,
     /// Room for the check of a login.
     login: Vec<u8>,
+    /// Kept between two requests.
+    tracked: Option<TrackedSession>,
 }
 
 impl Workspace {

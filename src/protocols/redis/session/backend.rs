@@ -4,11 +4,12 @@ use std::future::Future;
 use std::sync::Arc;
 
 use super::End;
+use super::client::ReceivedCommand;
 use super::decision::NotSent;
 use super::record::Record;
 use super::relay::Relay;
 use super::room::connect;
-use crate::decide::rules::redis::{Table, Touched};
+use crate::decide::rules::redis::{Command, RedisRules, Table, Touched};
 use crate::observe::paced;
 use crate::protocols::redis::control::ControlError;
 use crate::protocols::redis::keys::Keys;
@@ -85,8 +86,9 @@ pub(super) async fn table(relay: &mut Relay<'_>) -> Result<Arc<Table>, NotSent> 
 pub(super) async fn find_keys(
     relay: &mut Relay<'_>,
     words: &[&[u8]],
-    count: usize,
+    received: &ReceivedCommand,
 ) -> Result<(Arc<Table>, Keys), NotSent> {
+    let count = received.count();
     let is_whole = words.len() == count;
     let mut table = table(relay).await?;
     if table.find(words[0], words.get(1).copied()).is_none() {
@@ -101,13 +103,24 @@ pub(super) async fn find_keys(
     let command = table.find(words[0], words.get(1).copied());
     let keys = match command.map_or(Touched::Unclear, |command| command.touched(words, count)) {
         Touched::Keys(places) => Keys::At(places),
-        Touched::Later | Touched::Unclear if !is_whole => return Err(NotSent::NeedsMore),
+        Touched::Later | Touched::Unclear if !is_whole => {
+            let too_large = command.filter(|_| !received.may_grow());
+            let keys = too_large.and_then(|command| any_key(command, relay.env.rules()));
+            keys.ok_or(NotSent::NeedsMore)?
+        }
         Touched::Later | Touched::Unclear => {
             let control = relay.control();
             ask_control(relay, control.keys(words)).await?
         }
     };
     Ok((table, keys))
+}
+
+/// Stands for the keys of a command, if the rules would say the same about all keys.
+fn any_key(command: &Command, rules: &RedisRules) -> Option<Keys> {
+    let is_clear = command.writes() || command.flags.readonly;
+    (is_clear && rules.ignores_keys_of(&command.name))
+        .then(|| Keys::Told(vec![(Vec::new(), command.writes())]))
 }
 
 /// Waits for an answer on the control connection. Everything else goes on meanwhile.

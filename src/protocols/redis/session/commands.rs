@@ -22,6 +22,7 @@ use crate::wire::resp::{BULK_BYTES_MAX, ProtocolError, WORDS_MAX, write_command,
 /// Takes what the client has sent. False if there was nothing to take.
 pub(super) async fn take_commands(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<bool, End> {
     let mut moved = !relay.is_ending && relay.client.read();
+    relay.pending.widen(relay.env.gate.listener.max_pipeline_bytes);
     while may_take(relay) {
         let took = match relay.client.input.progress {
             Progress::Commands if relay.is_stopped() => {
@@ -37,6 +38,7 @@ pub(super) async fn take_commands(relay: &mut Relay<'_>, judge: &mut Judge) -> R
         if !took || relay.waits_for_new_rules() {
             break;
         }
+        relay.pending.widen(relay.env.gate.listener.max_pipeline_bytes);
     }
     // Its `EXEC` has not come with it, or was refused.
     relay.server.release_multi();
@@ -137,7 +139,7 @@ async fn decide<'a>(relay: &mut Relay<'a>, judge: &mut Judge, received: &Receive
             connection::decide_login(relay, judge, login, words).await
         }
         Some(command) if is_whole => connection::decide(relay, judge, command, words, behind).await,
-        None if !words.is_empty() => judge.decide(relay, words, count, behind).await,
+        None if !words.is_empty() => judge.decide(relay, words, received).await,
         Some(_) | None => Err(NotSent::NeedsMore),
     }
 }
@@ -282,7 +284,8 @@ fn hold_back(
             None => return Ok(Disposition::Postponed),
             Some(true) if command.may_grow() => return Ok(Disposition::NeedsMore),
             Some(true) => {
-                let detail = "the command's keys are not all within its first 16 MiB; split it";
+                let detail =
+                    "the command's keys are not all within its first 16 MiB, and a rule needs them; split it";
                 relay.refuse(&ErrorReply::new(Reason::BadRequest, detail));
             }
             Some(false) => {

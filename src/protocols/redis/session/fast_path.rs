@@ -42,6 +42,19 @@ struct Batch<'b, 'a> {
     last: (usize, bool),
     /// How many of them are not counted yet.
     uncounted: u64,
+    /// The flight of the last command of this batch, if the next one may share it.
+    shared: Option<Shared>,
+}
+
+/// A flight that the commands of a run can share.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shared {
+    /// They need no token.
+    Free,
+    /// Each was admitted by itself, and can't become stale.
+    Read,
+    /// They have the same claim, and no other one.
+    Write,
 }
 
 impl FastPath {
@@ -66,6 +79,7 @@ impl FastPath {
             is_recorded: judge.record.is_done(),
             last: (0, true),
             uncounted: 0,
+            shared: None,
         };
         let (input, parser) = relay.client.input.in_place();
         let bytes = input.filled();
@@ -171,7 +185,12 @@ impl Batch<'_, '_> {
         match claims.verdict() {
             Verdict::Pass => {
                 gate.count_free(claims);
-                self.pending.push(ReplyKind::Plain, Flight::unfenced(), place);
+                if self.may_share(Shared::Free) {
+                    self.pending.extend_last(len_of(&place));
+                } else {
+                    self.pending.push(ReplyKind::Plain, Flight::unfenced(), place);
+                    self.shared = Some(Shared::Free);
+                }
             }
             // Refusals have to be logged, also those of a rule that only observes.
             Verdict::Refuse(_) | Verdict::Observe => return None,
@@ -185,6 +204,7 @@ impl Batch<'_, '_> {
                     .settles_after(gate.listener.upstream.settle_after);
                 gate.count_through(&request.resources, false);
                 self.pending.push(ReplyKind::Plain, flight, place).resources = request.resources;
+                self.shared = None;
             }
         }
         Some(())
@@ -199,6 +219,33 @@ impl Batch<'_, '_> {
         if !is_alike {
             self.used.note(&claim, &self.profile.identity);
         }
+        let shared = if write { Shared::Write } else { Shared::Read };
+        if self.may_share(shared) && (is_alike || !write) {
+            // A write is compared when its run is sent.
+            let keeper = self.env.keeper;
+            (write || admission::at_once_into(&mut Flight::unfenced(), keeper, claim, false, None))
+                .then_some(())?;
+            self.pending.extend_last(len_of(&place));
+        } else {
+            self.push_one(claim, write, is_alike, place)?;
+            self.shared = Some(shared);
+        }
+        if self.last != (claim.rule, claim.token.is_some()) {
+            self.count();
+            self.last = (claim.rule, claim.token.is_some());
+        }
+        self.uncounted += 1;
+        Some(())
+    }
+
+    #[inline(always)]
+    fn may_share(&self, flight: Shared) -> bool {
+        self.pending.takes_runs() && self.shared == Some(flight)
+    }
+
+    /// Gives a command with one claim a flight of its own.
+    #[inline(always)]
+    fn push_one(&mut self, claim: Merged<'_>, write: bool, is_alike: bool, place: Range<u64>) -> Option<()> {
         let env = self.env;
         let reply = self.pending.push_if(
             place,
@@ -212,11 +259,6 @@ impl Batch<'_, '_> {
         if write {
             Resource::put(&claim, &mut reply.resources);
         }
-        if self.last != (claim.rule, claim.token.is_some()) {
-            self.count();
-            self.last = (claim.rule, claim.token.is_some());
-        }
-        self.uncounted += 1;
         Some(())
     }
 
@@ -228,4 +270,9 @@ impl Batch<'_, '_> {
             (n, (rule, false)) => decisions(rule).count_many_unfenced(n),
         }
     }
+}
+
+/// The input holds far less than 4 GiB.
+fn len_of(place: &Range<u64>) -> u32 {
+    (place.end - place.start) as u32
 }

@@ -9,10 +9,11 @@ use super::access::only_reads;
 use super::admit::{Occasion, Request};
 use super::ahead::RaisedAhead;
 use super::backend::{find_keys, reach};
-use super::client::Transaction;
+use super::client::{ReceivedCommand, Transaction};
 use super::decision::{Decided, Decision, NotSent};
 use super::env::Env;
 use super::fence::NOT_ENFORCED;
+use super::holder::TrackedHolder;
 use super::last::{Pop, is_built_in};
 use super::login::check_login;
 use super::pending::ReplyKind;
@@ -43,23 +44,24 @@ pub(super) struct Judge {
     pub record: Record,
     pub ahead: RaisedAhead,
     pub used: Used,
+    pub holder: TrackedHolder,
 }
 
 /// The flight of a command that was let through, and the resources for which it was compared.
 type Admitted<'a> = (Flight<'a>, Resources);
 
 impl Judge {
-    /// Decides about a command of `count` words. `words` are those that have come.
+    /// Decides about a command. `words` are those that have come.
     pub(super) async fn decide<'a>(
         &mut self,
         relay: &mut Relay<'a>,
         words: &[&[u8]],
-        count: usize,
-        behind: &[u8],
+        received: &ReceivedCommand,
     ) -> Decided<'a> {
+        let (count, behind) = (received.count(), received.behind());
         let is_whole = words.len() == count;
         reach(relay, &mut self.record, false).await?;
-        let (table, keys) = find_keys(relay, words, count).await?;
+        let (table, keys) = find_keys(relay, words, received).await?;
         let command = table.find(words[0], words.get(1).copied());
         let first = lower(words[0]);
         if relay.profile.transaction.is_some() && command.is_none() && keys.is_empty() {

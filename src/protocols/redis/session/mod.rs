@@ -8,13 +8,16 @@ mod access;
 mod admit;
 mod ahead;
 mod backend;
+mod budget;
 mod client;
 mod commands;
 mod connection;
 mod decision;
 mod env;
+mod eviction;
 mod fast_path;
 mod fence;
+mod holder;
 mod judge;
 mod last;
 mod login;
@@ -37,6 +40,7 @@ use self::ahead::RaisedAhead;
 use self::client::{Client, Profile};
 use self::commands::take_commands;
 pub(super) use self::env::Env;
+use self::eviction::refuse_backlog;
 use self::judge::Judge;
 use self::login::check_client;
 use self::relay::Relay;
@@ -138,7 +142,11 @@ impl<'a> Session<'a> {
                     return Err(End::Replaced);
                 }
             }
-            let took_commands = !waits && take_commands(relay, judge).await?;
+            let took_commands = match relay.client.is_evicted() {
+                true => refuse_backlog(relay),
+                false => !waits && take_commands(relay, judge).await?,
+            };
+            judge.holder.update(relay, &judge.used);
             if relay.pending.unblocking_since().is_some() {
                 relay.unblock().await?;
             } else if relay.server.is_paused {

@@ -5,8 +5,10 @@
 //! knows the place of its request.
 
 mod reply;
+mod runs;
 #[cfg(test)]
 mod tests;
+mod window;
 
 use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
@@ -16,6 +18,8 @@ use std::time::Instant;
 use smallvec::SmallVec;
 
 pub use self::reply::{Naming, PendingReply, ReplyKind};
+use self::runs::Followers;
+use self::window::Window;
 use crate::gate::upstream::QueuedRequest;
 use crate::marks::keeper::{Flight, LapseWaiter, Recorded, Watch, Work};
 use crate::protocols::redis::Gate;
@@ -27,6 +31,8 @@ use crate::wire::resp::{Frame, short_reply};
 #[derive(Debug, Default)]
 pub struct PendingReplies<'a> {
     row: VecDeque<PendingReply<'a>>,
+    followers: Followers,
+    window: Window,
     /// The number of entries at the front for which nothing has to be sent any more.
     sent: usize,
     /// The size of the gate's own answers. It is reset only when the row is empty, so it may be too high
@@ -36,8 +42,6 @@ pub struct PendingReplies<'a> {
     ownership: Option<LapseWaiter>,
 }
 
-/// How many commands may be under way at once.
-const PENDING_MAX: usize = 512;
 /// How many bytes of the gate's own answers may wait behind the server's replies.
 const OWN_BYTES_MAX: usize = 256 * 1024;
 
@@ -98,8 +102,9 @@ impl<'a> PendingReplies<'a> {
         self.row.is_empty()
     }
 
+    #[inline]
     pub fn is_full(&self) -> bool {
-        self.row.len() >= PENDING_MAX || self.own_bytes >= OWN_BYTES_MAX
+        self.is_window_full() || self.own_bytes >= OWN_BYTES_MAX
     }
 
     pub fn first(&self) -> Option<&PendingReply<'a>> {
@@ -117,7 +122,7 @@ impl<'a> PendingReplies<'a> {
 
     /// Whether all requests were sent, and none of them blocks or changes the connection.
     pub fn is_steady(&self) -> bool {
-        self.sent == self.row.len() && !self.ends_with_barrier()
+        self.sent == self.row.len() && !self.ends_with_barrier() && !self.window.has_borrowed()
     }
 
     /// Whether any reply of the server is to come.
@@ -154,13 +159,16 @@ impl<'a> PendingReplies<'a> {
             .range(..self.sent)
             .any(|reply| reply.kind.is_the_servers());
         let mut begins = false;
-        for reply in self.row.range_mut(self.sent..) {
+        while let Some(reply) = self.row.get_mut(self.sent) {
             if reply.kind.is_the_servers() {
                 if reply.request.ends > sent {
                     break;
                 }
                 reply.sent = Some(now);
                 begins |= std::mem::take(&mut idle);
+                if reply.followers > 0 {
+                    self.note_run_sent(self.sent, sent);
+                }
             }
             self.sent += 1;
         }
@@ -250,6 +258,7 @@ impl<'a> PendingReplies<'a> {
     /// one.
     pub fn drop_unsent(&mut self) -> Option<PendingReply<'a>> {
         let index = self.next_unsent_index()?;
+        self.forget_unsent_followers();
         self.row.drain(index..).next()
     }
 
@@ -263,7 +272,7 @@ impl<'a> PendingReplies<'a> {
 
     pub fn clear(&mut self) {
         self.row.clear();
-        self.sent = 0;
+        (self.followers, self.sent) = (Followers::default(), 0);
     }
 
     // ---- replies
@@ -279,7 +288,9 @@ impl<'a> PendingReplies<'a> {
     ) -> (usize, bool) {
         let (mut settled, mut fine, mut count) = (0, false, 0);
         let mut writes: Option<(Instant, u64)> = None;
-        for reply in &mut self.row {
+        let (mut replies, mut followers) = (self.row.iter_mut(), 0);
+        let mut next = replies.next();
+        while let Some(reply) = &mut next {
             let plain = matches!(reply.kind, ReplyKind::Plain) && !reply.muted && !reply.in_transaction;
             if !plain || reply.request.ends > sent {
                 break;
@@ -295,7 +306,6 @@ impl<'a> PendingReplies<'a> {
             }
             fine |= text[0] != b'-';
             settled += len;
-            count += 1;
             if let (Some(sent), true) = (reply.sent, reply.is_fenced_write()) {
                 match &mut writes {
                     Some((at, n)) if *at == sent => *n += 1,
@@ -305,8 +315,17 @@ impl<'a> PendingReplies<'a> {
                         .for_each(|(at, n)| log(at, n)),
                 }
             }
+            if reply.followers > 0 {
+                reply.followers -= 1;
+                followers += 1;
+                continue;
+            }
             reply.request.flight.settle_here();
+            count += 1;
+            next = replies.next();
         }
+        self.followers.count -= followers;
+        self.window.note_replies(count + followers);
         writes.into_iter().for_each(|(at, n)| log(at, n));
         self.sent = self.sent.saturating_sub(count);
         self.row.drain(..count);
@@ -331,7 +350,8 @@ impl<'a> PendingReplies<'a> {
             *failed = true;
             return None;
         }
-        self.pop()
+        self.window.note_replies(1);
+        self.pop_follower().or_else(|| self.pop())
     }
 
     /// Notes that the server has confirmed a subscription. Returns the command if that was its last
@@ -362,6 +382,7 @@ impl<'a> PendingReplies<'a> {
     /// Takes the first entry.
     pub fn pop(&mut self) -> Option<PendingReply<'a>> {
         let first = self.row.pop_front();
+        self.followers.count -= first.as_ref().map_or(0, |first| first.followers as usize);
         self.sent = self.sent.saturating_sub(1);
         if self.row.is_empty() {
             self.own_bytes = 0;

@@ -5,6 +5,7 @@ use smallvec::SmallVec;
 use crate::base::{Token, TokenFormat};
 use crate::decide::rules::Missing;
 use crate::decide::rules::verdict::{Claims, Merged};
+use crate::gate::Held;
 use crate::gate::admission::{Asks, Refusal};
 use crate::marks::keeper::{Access, Ask};
 use crate::protocols::redis::error_reply::ErrorReply;
@@ -74,6 +75,15 @@ impl Resource {
 
     pub fn has_token(&self) -> bool {
         self.token.is_some()
+    }
+
+    /// `None` without a token.
+    pub(super) fn held(&self) -> Option<Held<'_>> {
+        Some(Held {
+            resource: Some(self.ask().name),
+            token: self.token?,
+            format: self.format,
+        })
     }
 
     /// Whether its rule lets the command pass whatever the mark is.

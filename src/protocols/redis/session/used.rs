@@ -6,6 +6,7 @@ use super::relay::Relay;
 use super::resource::Resource;
 use crate::decide::rules::redis::Identity;
 use crate::decide::rules::verdict::{Claims, Merged};
+use crate::gate::Held;
 use crate::gate::upstream::demand::DemandWatch;
 use crate::marks::keeper::Keeper;
 use crate::observe::paced;
@@ -53,6 +54,12 @@ impl Used {
         self.resources.reserve_exact(1);
         self.resources.push(new);
         self.identity.clone_from(identity);
+    }
+
+    /// The resource that the connection has used last with its present tokens, if it has used only a few.
+    pub(super) fn latest(&self, identity: &Identity) -> Option<Held<'_>> {
+        let latest = self.resources.last();
+        latest.filter(|_| identity.has_tokens_of(&self.identity))?.held()
     }
 
     /// Whether the connection has used a resource, and its present tokens are stale for all that it has used.

@@ -3,6 +3,7 @@
 //! While a command is decided, the caller owns its bytes ([`Input::next_command`]), because replies to
 //! earlier commands have to go on meanwhile.
 
+mod backlog;
 mod delivery;
 mod elements;
 mod late;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 use smallvec::SmallVec;
 
+use self::backlog::Backlog;
 pub use self::elements::OwnElements;
 use self::late::LateReplies;
 pub use self::profile::{Profile, Transaction};
@@ -42,6 +44,8 @@ pub struct Client {
 #[derive(Default)]
 pub struct Input {
     bytes: Buf,
+    /// What has come behind these bytes.
+    backlog: Option<Box<Backlog>>,
     parser: Requests,
     pub progress: Progress,
     /// The next command can't be decided before more has come.
@@ -116,6 +120,12 @@ impl Client {
         // Until the socket has no more, so that a whole pipeline leaves by one system call.
         while self.wants_input() {
             self.input.make_room();
+            if let Some(backlog) = &mut self.input.backlog
+                && backlog.drain_into(&mut self.input.bytes)
+            {
+                (self.input.needs_more, has_come) = (false, true);
+                continue;
+            }
             match self.stream.try_read(&mut self.input.bytes, usize::MAX) {
                 Ok(0) => self.input.has_ended = true,
                 Ok(_) => self.input.needs_more = false,
@@ -214,6 +224,8 @@ impl Client {
         self.late.as_ref().is_some_and(|late| late.is_ready(cx))
             || (gives && self.stream.poll_write_ready(cx).is_ready())
             || (reads && self.wants_input() && self.stream.poll_read_ready(cx).is_ready())
+            || (self.input.backlog.as_ref())
+                .is_some_and(|backlog| backlog.is_ready(&self.stream, reads && self.wants_input(), cx))
     }
 
     /// Closes the connection of a client that may still be sending. Closing it at once would cause a reset,
@@ -311,15 +323,52 @@ impl Input {
         self.progress = Progress::Skipping;
     }
 
+    /// Throws away what has come. Returns how many commands have begun in it.
+    ///
+    /// # Errors
+    /// The bytes are not RESP.
+    pub fn skip_commands(&mut self) -> Result<u64, ProtocolError> {
+        let mut count = 0;
+        while !self.bytes.is_empty() {
+            let len = match self.progress {
+                Progress::Streaming | Progress::Skipping => self.next_piece()?.0.len(),
+                Progress::Commands => match self.parser.read(self.bytes.filled())? {
+                    Read::Nothing(len) => len,
+                    Read::Command(len) => {
+                        count += 1;
+                        len
+                    }
+                    Read::More if self.parser.known().is_some() => {
+                        (self.progress, count) = (Progress::Skipping, count + 1);
+                        continue;
+                    }
+                    Read::More => 0,
+                },
+            };
+            if len == 0 {
+                self.needs_more = true;
+                break;
+            }
+            self.consume(len);
+        }
+        Ok(count)
+    }
+
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
+    }
+
+    /// Whether all that has come was taken, and no rest of a command is to come.
+    pub fn is_drained(&self) -> bool {
+        let is_between = self.bytes.is_empty() && self.progress == Progress::Commands;
+        self.has_ended || is_between && self.backlog.as_deref().is_none_or(Backlog::is_empty)
     }
 
     /// Whether no command is under way. A command that has not come whole counts only if the server has got a
     /// part of it.
     pub fn is_idle(&self) -> bool {
         let nothing = self.bytes.is_empty() || self.needs_more;
-        nothing && !self.is_deciding && self.progress == Progress::Commands
+        nothing && !self.is_deciding && self.progress == Progress::Commands && self.backlog.is_none()
     }
 
     fn make_room(&mut self) {

@@ -23,6 +23,8 @@ pub struct PendingReply<'a> {
     pub sent: Option<Instant>,
     /// The command stands in a transaction: the reply must say that it is queued.
     pub in_transaction: bool,
+    /// So many further commands share this entry: see `runs.rs`.
+    pub followers: u32,
     /// The client wants no reply.
     pub muted: bool,
     /// The resources for which the command was compared, in the order of its flight's fences. A write that is held
@@ -139,6 +141,7 @@ impl<'a> PendingReply<'a> {
             },
             sent: None,
             in_transaction: false,
+            followers: 0,
             muted: false,
             resources: Resources::new(),
         }

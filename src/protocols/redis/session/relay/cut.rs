@@ -23,6 +23,7 @@ impl<'a> Relay<'a> {
 
     /// Cuts the first request that was not sent whole.
     pub(super) fn cut_next(&mut self, cut: Cut) {
+        self.pending.isolate_next();
         let Some(next) = self.pending.next_unsent() else {
             return;
         };

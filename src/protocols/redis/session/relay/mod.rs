@@ -143,6 +143,7 @@ impl<'a> Relay<'a> {
         self.is_replaced()
             && self.profile.transaction.is_none()
             && self.client.input.progress != Progress::Streaming
+            && !self.client.is_evicted()
     }
 
     /// Moves requests to the server, and replies to the client. It takes no new commands.
@@ -153,6 +154,8 @@ impl<'a> Relay<'a> {
         let mut moved = self.send_requests();
         moved |= self.take_replies()?;
         moved |= self.give_replies()?;
+        let budget = self.env.gate.listener.max_pipeline_bytes;
+        moved |= self.client.read_ahead(budget, self.is_ending);
         if let Some(spare) = self.server.spare {
             self.release_spare(spare)?;
         }

@@ -110,6 +110,15 @@ impl<'a> Relay<'a> {
 
     /// The reply to a command has come whole.
     fn complete(&mut self, frame: &Frame) -> Result<(), End> {
+        // The doubt about this write takes the flight, which the rest of its run would still need.
+        let shares_flight =
+            |first: &PendingReply<'_>| first.followers > 0 && self.last.may_still_run(first, frame);
+        if self.pending.first().is_some_and(shares_flight)
+            && let Some(run) = self.pending.pop()
+        {
+            self.leave_running(run);
+            return Err(End::Lost(Reason::UpstreamFailed));
+        }
         let Some(reply) = self.pending.complete_first(frame) else {
             return Ok(());
         };

@@ -62,6 +62,7 @@ impl Relay<'_> {
                 _ => Poll::Pending,
             };
         if is_resting {
+            self.pending.narrow();
             self.rest();
         }
         let wake_on = match self.waits_for_new_rules() {
@@ -173,7 +174,8 @@ impl Relay<'_> {
     ) -> Result<Woken<T>, End> {
         let reply_deadline = self.reply_deadline();
         let spare_until = self.server.spare.map(|spare| spare.until);
-        let deadline = reply_deadline.into_iter().chain(until).chain(spare_until).min();
+        let look_at = (spare_until.into_iter().chain(self.client.backlog_deadline())).min();
+        let deadline = reply_deadline.into_iter().chain(until).chain(look_at).min();
         let takes_replies = self.client.takes_replies();
         let mut watches = self.pending.watches(takes_replies, self.server.is_paused);
         let reads = wake_on == WakeOn::Input && !self.is_ending;
@@ -202,7 +204,7 @@ impl Relay<'_> {
                 self.alarm.poll(cx, deadline).map(|()| match reply_deadline {
                     // The server has been silent for too long, so the commands that it has got are in doubt.
                     Some(late) if late <= Instant::now() => Err(End::Lost(Reason::UpstreamTimeout)),
-                    _ if spare_until == Some(deadline) => Ok(Woken::GoOn),
+                    _ if look_at == Some(deadline) => Ok(Woken::GoOn),
                     _ => Ok(Woken::Late),
                 })
             })

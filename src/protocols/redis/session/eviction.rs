@@ -1,0 +1,65 @@
+//! Ends a session whose backlog has passed `max_pipeline_bytes`.
+//!
+//! After a lost connection, libraries send the whole pipeline again, and its first commands would run twice. So the
+//! client gets the replies to the commands that were sent, and an error for each further one. Only then the
+//! connection closes.
+
+use super::client::Progress;
+use super::relay::Relay;
+use crate::base::Reason;
+use crate::observe::paced;
+use crate::protocols::redis::error_reply::ErrorReply;
+
+/// Throws commands away, and gives their errors. False if there was nothing to do.
+#[cold]
+pub(super) fn refuse_backlog(relay: &mut Relay<'_>) -> bool {
+    let Some(counted) = relay.client.unanswered().copied().filter(|_| !relay.is_ending) else {
+        return false;
+    };
+    let error = ErrorReply::new(Reason::Overloaded, detail(relay));
+    let mut unanswered = counted.unwrap_or_else(|| begin(relay, &error));
+    let mut moved = relay.client.read();
+    match relay.client.input.skip_commands() {
+        Ok(count) => unanswered += count,
+        Err(_unreadable) => relay.is_ending = true,
+    }
+    let line = error.line(None);
+    while unanswered > 0 && relay.client.takes_replies() && !relay.pending.is_full() {
+        relay.answer(line.clone());
+        (unanswered, moved) = (unanswered - 1, true);
+    }
+    if let Some(counted) = relay.client.unanswered() {
+        *counted = Some(unanswered);
+    }
+    // A client that has got all this has finished its pipeline.
+    let is_answered = unanswered == 0 && relay.pending.is_empty() && relay.client.has_all_replies();
+    relay.is_ending |= is_answered && !moved && relay.client.input.is_drained();
+    moved || relay.is_ending
+}
+
+/// Logs the eviction. Returns the number of commands that were under way, and get no other answer.
+fn begin(relay: &mut Relay<'_>, error: &ErrorReply) -> u64 {
+    relay.env.refuse(error, &relay.profile);
+    paced!(
+        warn,
+        listener = relay.env.listener(),
+        client = %relay.env.peer.ip,
+        max_pipeline_bytes = relay.env.gate.listener.max_pipeline_bytes,
+        "commands of clients that read no replies have filled max_pipeline_bytes; the connection with most of them ends"
+    );
+    if relay.client.input.progress != Progress::Streaming {
+        return 0;
+    }
+    relay.server.end_requests();
+    relay.pending.drop_half_come();
+    relay.client.input.skip_rest();
+    1
+}
+
+fn detail(relay: &Relay<'_>) -> String {
+    let mib = relay.env.gate.listener.max_pipeline_bytes >> 20;
+    format!(
+        "commands of clients that read no replies have filled max_pipeline_bytes ({mib}MiB), so this one was not sent; \
+         send shorter pipelines, or raise that key"
+    )
+}
