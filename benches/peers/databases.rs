@@ -163,12 +163,19 @@ fn mariadb(proxy: &Proxy, (_, clients, queries, sql): Case, token: u32, script: 
 
 /// `method` is how the server checks passwords.
 pub fn start_postgres(port: u16, folder: &Path, method: &str) -> Process {
+    start_postgres_with(port, folder, method, None)
+}
+
+/// The server loads this library before all others.
+pub fn start_postgres_with(port: u16, folder: &Path, method: &str, library: Option<&Path>) -> Process {
     let postgres = Postgres {
         programs: newest_programs(),
         unprivileged,
     };
     postgres.create(folder, "me", PASSWORD, method, "");
-    let server = Process::listening(postgres.server(folder, port).current_dir(folder), port);
+    let mut command = postgres.server(folder, port);
+    command.envs(library.map(|library| ("LD_PRELOAD", library)));
+    let server = Process::listening(command.current_dir(folder), port);
     wait_until("PostgreSQL", || postgres.is_ready(port));
     server
 }

@@ -19,6 +19,7 @@
 //! - The README has the variables of the cases `orders-`, `round-trips-` and `steady`.
 
 mod accounts;
+mod batches;
 mod configs;
 mod cores;
 mod counts;
@@ -52,6 +53,7 @@ fn main() {
     tcp::measure(&mut table);
     databases::measure(&mut table);
     transactions::measure(&mut table);
+    batches::measure(&mut table);
     jobs::measure(&mut table);
     idle::measure(&mut table);
     http::measure_cores(&mut table);

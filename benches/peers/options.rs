@@ -71,7 +71,7 @@ fn build(text: &str) -> Candidate {
 }
 
 /// The cases that the words `cost` and `instructions` stand for.
-const COST: [&str; 7] = [
+const COST: [&str; 8] = [
     "h1-put-1k-c32",
     "h2-put-1k",
     "h2-tls-put-1k",
@@ -79,6 +79,7 @@ const COST: [&str; 7] = [
     "redis-p16-set",
     "postgres-small-1",
     "postgres-small-8",
+    "mysql-small-1",
 ];
 
 const COST_PEERS: [&str; 2] = ["haproxy", "pgbouncer"];

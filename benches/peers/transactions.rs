@@ -1,20 +1,21 @@
 //! The cases with a new token for each transaction, and for a Redis pipeline over new resources.
 //!
 //! A pool has 16 connections, and each of them changes accounts of its own. So no transaction waits for a lock. The
-//! stores sync each commit. Through haproxy the clients send the same statements, except for Redis's `FENCE`.
+//! stores sync each commit, except Redis with `everysec`. Through haproxy the clients send the same statements, except for Redis's `FENCE`.
 
 use std::cell::Cell;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
 
 use crate::accounts::{ACCOUNTS, Client, Mysql, Postgres, Redis};
-use crate::databases::{server_folder, start_mariadb, start_postgres};
+use crate::databases::{server_folder, start_mariadb, start_postgres, start_postgres_with};
 use crate::options::is_selected;
-use crate::process::{Process, free_port};
+use crate::process::{Process, free_port, output};
 use crate::proxy::{Proxy, Setup};
 use crate::redis::command;
 use crate::table::{Table, in_turns};
@@ -33,22 +34,18 @@ pub fn measure(table: &mut Table) {
     if is_selected("transactions-postgres") {
         let (port, folder) = (free_port(), server_folder());
         let server = start_postgres(port, folder.path(), "scram-sha-256");
-        compare::<Postgres>(table, "transactions-postgres", port);
+        compare::<Postgres>(table, "transactions-postgres", port, None);
         server.stop();
     }
     if is_selected("transactions-mysql") {
         let (port, folder) = (free_port(), server_folder());
         let _server = start_mariadb(port, folder.path());
-        compare::<Mysql>(table, "transactions-mysql", port);
+        compare::<Mysql>(table, "transactions-mysql", port, None);
     }
     if is_selected("transactions-redis") {
-        let (port, folder) = (free_port(), server_folder());
-        let mut command = Command::new("redis-server");
-        command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
-        command.args(["--appendonly", "yes", "--appendfsync", "always"]);
-        let _server = Process::listening(command.current_dir(&folder), port);
-        compare::<Redis>(table, "transactions-redis", port);
+        redis(table, "transactions-redis", "always", None);
     }
+    with_slow_sync(table);
     for len in [16, 100] {
         let case = format!("pipeline-new-resources-{len}");
         if is_selected(&case) {
@@ -57,8 +54,55 @@ pub fn measure(table: &mut Table) {
     }
 }
 
-fn compare<C: Client>(table: &mut Table, case: &str, port: u16) {
+/// Each sync takes 2 ms longer, in the store and in the gate.
+fn with_slow_sync(table: &mut Table) {
+    let cases = [
+        "slow-sync-postgres",
+        "slow-sync-redis-always",
+        "slow-sync-redis-everysec",
+    ];
+    if !cases.into_iter().any(is_selected) {
+        return;
+    }
+    // PostgreSQL's user may read this folder.
+    let home = server_folder();
+    let library = home.path().join("slow_sync.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/benches/peers/slow_sync.c");
+    output(
+        Command::new("cc")
+            .args(["-shared", "-fPIC", source, "-o"])
+            .arg(&library),
+    );
+    for case in cases.into_iter().filter(|case| is_selected(case)) {
+        if let Some(policy) = case.strip_prefix("slow-sync-redis-") {
+            redis(table, case, policy, Some(&library));
+            continue;
+        }
+        let (port, folder) = (free_port(), server_folder());
+        let server = start_postgres_with(port, folder.path(), "scram-sha-256", Some(&library));
+        compare::<Postgres>(table, case, port, Some(&library));
+        server.stop();
+    }
+}
+
+/// `policy` is the server's `appendfsync`.
+fn redis(table: &mut Table, case: &str, policy: &str, library: Option<&Path>) {
+    let (port, folder) = (free_port(), server_folder());
+    let mut command = Command::new("redis-server");
+    command.args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--save", ""]);
+    command.args(["--appendonly", "yes", "--appendfsync", policy]);
+    command.envs(library.map(|library| ("LD_PRELOAD", library)));
+    let _server = Process::listening(command.current_dir(&folder), port);
+    compare::<Redis>(table, case, port, library);
+}
+
+/// The proxies load `library` before all others.
+fn compare<C: Client>(table: &mut Table, case: &str, port: u16, library: Option<&Path>) {
     let proxies = Setup::tcp(port, C::LISTENER).start_all(&["haproxy"]);
+    if let Some(library) = library {
+        let with_library = |proxy: &Proxy| proxy.restart(Command::new("env").env("LD_PRELOAD", library));
+        proxies.iter().for_each(with_library);
+    }
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

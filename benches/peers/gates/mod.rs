@@ -9,6 +9,7 @@ mod etcd;
 mod failures;
 mod fleet;
 mod holder;
+mod listing;
 mod operations;
 mod orders;
 mod raises;
@@ -24,6 +25,7 @@ use std::{future, thread};
 
 use tokio::runtime::{Builder, Handle};
 
+pub use self::distance::{ROUND_TRIP, far_port, port_at};
 use crate::cores;
 use crate::options::is_selected;
 use sheet::{Sheet, attempt};
@@ -31,11 +33,12 @@ use sheet::{Sheet, attempt};
 /// The names of a group's cases, and the function that measures the selected ones.
 type Group = (&'static [&'static str], fn(&mut Sheet));
 
-const GROUPS: [Group; 19] = [
+const GROUPS: [Group; 20] = [
     (&["gates-round-robin"], balancing::round_robin),
     (&[failures::KILL, failures::LOST], failures::measure),
     (&["gates-rolling"], balancing::rolling_restart),
     (&["gates-start"], start::measure),
+    (&["gates-pages"], listing::measure),
     (&["gates-request"], requests::measure),
     (&["gates-raise"], raises::measure),
     (&["gates-operations"], operations::measure),
