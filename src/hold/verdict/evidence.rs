@@ -123,7 +123,7 @@ impl Evidence {
     }
 
     /// The store has answered the write, perhaps with an error.
-    pub(super) fn note_answered(&mut self, write: &Write) {
+    pub(super) fn note_answered(&mut self, write: Fingerprint, sent_at: Moment) {
         if self.answered.len() >= RECENT_MAX {
             self.drop_repeated();
             self.answered.clear();
@@ -131,12 +131,12 @@ impl Evidence {
                 self.written.clear();
             }
         }
-        let latest = self.answered.entry(write.fingerprint).or_insert(write.sent_at);
-        *latest = write.sent_at.max(*latest);
+        let latest = self.answered.entry(write).or_insert(sent_at);
+        *latest = sent_at.max(*latest);
     }
 
     pub(super) fn note_written(&mut self, write: Write) {
-        self.note_answered(&write);
+        self.note_answered(write.fingerprint, write.sent_at);
         if !write.is_certain {
             return;
         }

@@ -27,6 +27,8 @@ pub(super) struct Transaction {
     pub(super) delay: Duration,
     /// In SQL the first write stands for all, because a second try may get other keys.
     uncommitted: Vec<Write>,
+    /// The others, each with its time of sending. They can repeat statements that were sent ahead and got no answer.
+    further: Vec<(Fingerprint, Moment)>,
     /// It counts at the connection's end, unless the client goes on and shows what it wants.
     failed_prelude: Option<Missing>,
     pub(super) last_failure: Option<Failure>,
@@ -84,6 +86,9 @@ impl Transaction {
         for write in self.uncommitted.drain(..).chain(own) {
             evidence.note_written(write);
         }
+        for (write, sent_at) in std::mem::take(&mut self.further) {
+            evidence.note_answered(write, sent_at);
+        }
     }
 
     /// The transaction fails with the request.
@@ -107,6 +112,7 @@ impl Transaction {
 
     pub(super) fn roll_back(&mut self) {
         self.uncommitted.clear();
+        self.further.clear();
     }
 
     /// The client has left, and this was its last request. If it has waited for the answer in vain, it may have given up
@@ -171,6 +177,7 @@ impl Transaction {
         };
         // A client that has not waited for the refusal may have begun its next try.
         let has_waited = !self.has_left && failure.kind != RefusalKind::InDoubt;
+        self.further.clear();
         for write in self.uncommitted.drain(..) {
             evidence.note_missing(Missing {
                 since: if has_waited { now } else { write.sent_at },
@@ -187,7 +194,7 @@ impl Transaction {
     /// The request has written nothing, but makes up for an earlier try of itself.
     fn note_repetition(&self, sent: &Sent, evidence: &mut Evidence) {
         if let Some(write) = self.write_of(sent) {
-            evidence.note_answered(&write);
+            evidence.note_answered(write.fingerprint, write.sent_at);
         }
     }
 
@@ -196,7 +203,12 @@ impl Transaction {
             return;
         };
         match &mut self.uncommitted[..] {
-            [first] if self.database.is_some() => first.is_certain |= write.is_certain,
+            [first] if self.database.is_some() => {
+                first.is_certain |= write.is_certain;
+                if self.further.len() < KEPT_MAX {
+                    self.further.push((write.fingerprint, write.sent_at));
+                }
+            }
             all if all.len() < KEPT_MAX => self.uncommitted.push(write),
             _ => {}
         }

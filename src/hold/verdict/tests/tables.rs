@@ -228,6 +228,16 @@ fn a_write_in_a_transaction_counts_at_its_commit() {
                 "shown",
             ),
             (
+                "login a; done; write b1; write b2; write b3; queued; break; \
+                 connect; login a; done; write b1; write b2; write b3; queued; queued; queued; commit; done",
+                "shown",
+            ),
+            (
+                "login a; done; write b1; write b2; write b3; queued; break; \
+                 connect; login a; done; write b1; write b2; queued; queued; commit; done",
+                "unknown: SET b3",
+            ),
+            (
                 "login a; done; write b1; break; connect; login b; done; write b1; done",
                 "unknown: SET b1",
             ),
