@@ -50,9 +50,9 @@ pub trait Conversation: Clone + Send + Sync {
         false
     }
 
-    /// Whether the client's last statements were sent ahead, inside a transaction that is still open.
+    /// Whether the client's last statements were sent ahead of the answers to earlier ones.
     #[doc(hidden)]
-    fn is_in_batch(&self) -> bool {
+    fn has_batch(&self) -> bool {
         false
     }
 

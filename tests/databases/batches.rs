@@ -8,6 +8,7 @@ use crate::harness::locks::PASSWORD;
 use crate::harness::locks::zookeeper::SMALL_JVM;
 use crate::harness::pages::at;
 use crate::harness::round_trips::RoundTrips;
+use crate::harness::secrets::Secrets;
 
 #[derive(Clone, Copy, Debug)]
 enum Scope {
@@ -73,6 +74,22 @@ fn only_plain_statements_in_a_transaction_share_a_round_trip() {
         trips.are(1, "prepared ones", || {
             client.write(&execution.repeat(200));
             (0..200).for_each(|_| drop(client.answer().unwrap()));
+        });
+        let with_value = client
+            .command(0x16, "UPDATE writes SET n = 1 WHERE ? = 'b'")
+            .packet()
+            .unwrap();
+        (0..2).for_each(|_| drop(client.packet().unwrap()));
+        let id = &with_value[1..5];
+        let commands = [
+            [&[0x18], id, b"\0\0a"].concat(),
+            [&[0x17], id, &[0, 1, 0, 0, 0, 0, 1, 252, 0]].concat(),
+        ];
+        let stream = commands.map(|payload| [&[payload.len() as u8, 0, 0, 0], &payload[..]].concat());
+        client.run("SELECT 1");
+        trips.are(1, "values in commands of their own", || {
+            client.write(&stream.concat().repeat(50));
+            (0..50).for_each(|_| drop(client.answer().unwrap()));
         });
         for other in [
             "DO 1",
@@ -175,6 +192,56 @@ fn a_new_holder_does_not_wait_for_each_statement_of_a_slow_batch() {
         assert!(db.final_writes().is_empty());
         assert!(db.direct().run("SELECT n FROM at_once").is_empty(), "{scope:?}");
     }
+}
+
+#[test]
+fn a_batch_that_a_deadlock_has_left_without_its_transaction_is_broken_off() {
+    let db = Database::mysql();
+    db.direct()
+        .run("CREATE TABLE other (n int); INSERT INTO other VALUES (0)");
+    for scope in SCOPES {
+        let gate = scope.setup(&db).start(db.port);
+        let (mut old, mut rival) = (scope.begin(&db, &gate, 33), db.lock_latch());
+        // The server rolls the smaller transaction back.
+        rival.run(&vec![insert(0); 20].join("; "));
+        let slow = "INSERT INTO writes SELECT 33 + sleep(1)";
+        send_all(
+            &mut old,
+            &[&["UPDATE other SET n = 1", BLOCKED][..], &[slow; 900]].concat(),
+        );
+        old.answer().unwrap();
+        db.wait_until_blocked();
+        rival.run("UPDATE other SET n = 2; ROLLBACK");
+        fails(old.answer(), "Deadlock");
+        old.answer().unwrap();
+
+        let mut new = scope.begin(&db, &gate, 34);
+        new.run("DELETE FROM writes; COMMIT");
+        drop((old, new));
+        assert!(db.final_writes().is_empty(), "{scope:?}");
+    }
+}
+
+#[test]
+fn a_reload_that_would_refuse_a_batch_breaks_it_off() {
+    let db = Database::mysql();
+    let rule = |user| {
+        format!("name: all, match: {{ user: {user} }}, resource: db, token: {{ SOURCE: fencegate.token }}")
+    };
+    let secrets = Secrets::folder();
+    let password = format!("password_file: {}", secrets.put("password", PASSWORD));
+    let setup = |user| {
+        db.setup_with(&[&rule(user)])
+            .upstream("username: boss")
+            .upstream(&password)
+    };
+    let mut gate = setup("job").start(db.port);
+    let (mut old, _lock) = (Scope::Session.begin(&db, &gate, 33), db.lock_latch());
+    send_all(&mut old, &[BLOCKED; 100]);
+    db.wait_until_blocked();
+    gate.setup = setup("other");
+    gate.reload();
+    fails(old.answer(), "fencegate: ");
 }
 
 #[test]

@@ -57,7 +57,7 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
     server.inbox.consume(answer_len);
     let mut last = LastAnswers::new(bytes, conversation.clone());
     let progress = Progress {
-        has_batch: conversation.is_in_batch() && !holder.may_lack_proof(),
+        has_batch: conversation.has_batch() && !holder.may_lack_proof(),
         ..Progress::default()
     };
     let is_broken = refusal
@@ -88,7 +88,7 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
             let settled = tokio::select! {
                 biased;
                 settled = drain.settle(&mut last, &progress) => settled,
-                () = ready(()), if is_overdue => Err(Doubt::Silent),
+                () = ready(()), if is_overdue => Err(if progress.has_batch { Doubt::LongBatch } else { Doubt::Silent }),
                 why = give_up(&dialect, &mut holder, &flight, &progress, refusal.is_some() && !is_broken) => Err(why),
             };
             match settled {
@@ -116,6 +116,10 @@ pub async fn finish<D: Dialect>(session: Session<'_, D>, end: End, idle: &Idle) 
                     let lost = doubt.refusal();
                     let reason = lost.reason;
                     match doubt {
+                        // The server has got no `COMMIT`.
+                        Doubt::LongBatch if refusal.is_some() && drain.conversation.in_transaction() => {
+                            effect = Effect::Partial
+                        }
                         Doubt::LongBatch if refusal.is_some() => effect = Effect::Unknown,
                         _ => refusal = Some(lost),
                     }

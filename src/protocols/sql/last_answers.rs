@@ -40,7 +40,7 @@ impl<C: Conversation> LastAnswers<C> {
     pub fn begin_message(&mut self, is_error: bool, after: &C) {
         match &mut self.failure {
             // The rest of a batch is rolled back with its failed statement.
-            Some(failure) if after.is_in_batch() => failure.awaits_ready = false,
+            Some(failure) if after.has_batch() && after.in_transaction() => failure.awaits_ready = false,
             Some(failure) if is_error || failure.awaits_ready => failure.awaits_ready = is_error,
             // A later statement of a pipeline may have succeeded. The client has to learn that.
             Some(_) => self.failure = None,

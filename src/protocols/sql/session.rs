@@ -454,7 +454,7 @@ impl<'k, D: Dialect> Session<'k, D> {
         let conversation = &self.link.conversation;
         let must_be_admitted = || match conversation.activity() {
             Activity::Unfinished => true,
-            Activity::Working if !self.has_fences() => true,
+            Activity::Working if !self.has_fences() || conversation.has_batch() => true,
             Activity::Working | Activity::Idle => self.has_fences() && self.holder.fits_new_rules(),
             Activity::Closing => false,
         };

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::commands::COM_STMT_BULK_EXECUTE;
-use super::conversation::{COM_STMT_CLOSE, COM_STMT_EXECUTE, COM_STMT_PREPARE};
+use super::conversation::{COM_STMT_CLOSE, COM_STMT_EXECUTE, COM_STMT_PREPARE, COM_STMT_SEND_LONG_DATA};
 use super::statements::COM_RESET_CONNECTION;
 use super::steps::is_plain_work;
 use super::{COM_QUERY, HEADER, MysqlConversation, MysqlStatements, Reading, header};
@@ -105,6 +105,8 @@ impl Batches {
             // With a flag, the answer may be a cursor.
             [COM_STMT_EXECUTE, _, _, _, _, flags, ..] => flags & CURSOR_FLAGS == 0 && is_prepared(),
             [COM_STMT_BULK_EXECUTE, ..] => is_prepared(),
+            // A value for the next execution. It gets no answer, unless it is shorter than this.
+            [COM_STMT_SEND_LONG_DATA, _, _, _, _, _, _, ..] => true,
             _ => false,
         }
     }

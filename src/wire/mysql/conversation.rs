@@ -338,7 +338,8 @@ impl Conversation for MysqlConversation {
             let (len, sequence, start) = packet_start(piece).expect("peek has read this start");
             if !self.sending.continues {
                 if self.is_answering() {
-                    (self.queued, self.is_batch) = (self.queued + 1, true);
+                    self.queued += u16::from(!Awaited::after(start).is_nothing());
+                    self.is_batch = true;
                     return;
                 }
                 self.after_sending = self.after_client(start);
@@ -412,8 +413,8 @@ impl Conversation for MysqlConversation {
         self.in_transaction
     }
 
-    fn is_in_batch(&self) -> bool {
-        self.is_batch && self.in_transaction
+    fn has_batch(&self) -> bool {
+        self.is_batch
     }
 
     fn is_sending(&self) -> bool {

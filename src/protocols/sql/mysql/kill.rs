@@ -26,6 +26,9 @@ use crate::wire::mysql::{LoginTerms, OK};
 /// The sessions whose statements are to be stopped by the next holder that waits at the same server.
 static OVERTAKEN: Mutex<Vec<Arc<KillTarget>>> = Mutex::new(Vec::new());
 
+/// The error for a session that has ended already.
+const NO_SUCH_THREAD: u16 = 1094;
+
 /// A server, and the number that it has given to a session.
 #[derive(Debug)]
 pub struct ServerSession {
@@ -222,7 +225,10 @@ impl Killer {
             own.0.disconnect().await?;
             return Err(KillError::OtherServer);
         }
-        own.0.query_drop(format!("KILL QUERY {id}")).await?;
+        match own.0.query_drop(format!("KILL QUERY {id}")).await {
+            Err(mysql_async::Error::Server(error)) if error.code == NO_SUCH_THREAD => {}
+            killed => killed?,
+        }
         Ok(own.0.disconnect().await?)
     }
 }

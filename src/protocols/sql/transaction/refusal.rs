@@ -157,7 +157,8 @@ async fn quiesce<D: Transactional>(
 ) -> Option<(Rest, bool)> {
     let (dialect, gate) = (&session.dialect, session.holder.gate());
     let lapse = session.flight.as_ref().and_then(Flight::lapse_waiter);
-    let has_batch = session.has_fences() && session.link.conversation.is_in_batch();
+    let has_batch =
+        session.has_fences() && session.link.conversation.has_batch() && !session.holder.may_lack_proof();
     let Link {
         server, conversation, ..
     } = &mut session.link;
@@ -172,7 +173,10 @@ async fn quiesce<D: Transactional>(
     tokio::select! {
         (rest, is_calm) = async { tokio::join!(reading, cancelling) } => Some((rest?, is_calm)),
         () = lapsed(lapse) => None,
-        () = batch_overdue(dialect), if has_batch => None,
+        () = batch_overdue(dialect), if has_batch => {
+            session.is_overdue = true;
+            None
+        }
         () = overdue(dialect, gate) => {
             session.is_overdue = true;
             None
