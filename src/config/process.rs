@@ -58,7 +58,7 @@ section! {
         shutdown_timeout: Optional<Span> => "75s",
         /// The memory for long Redis pipelines, for all connections together. Many libraries send a whole pipeline
         /// before they read a reply, and fencegate keeps the commands that it can't send yet. Past this limit, the
-        /// connection with most of them gets errors for these commands, and ends.
+        /// connection that holds most of this memory gets errors for these commands, and ends. From 1MiB to 1024GiB.
         max_pipeline_bytes: MemorySize = "512MiB",
         /// Which lock guards which resource. A token that names its lock only counts for that lock's resources.
         /// With a url, fencegate also watches and asks the lock service.

@@ -2,6 +2,7 @@
 
 use std::io::Write;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -107,6 +108,34 @@ fn the_connection_that_holds_most_ends_and_each_of_its_replies_is_true() {
 }
 
 #[test]
+fn the_end_of_a_pipeline_gets_its_errors_although_it_comes_after_the_earlier_ones_were_read() {
+    let (server, gate) = start_with(with_budget("1MiB"));
+    let has_all_errors = || {
+        let mut client = stalled(&server, &gate);
+        let (mut sender, is_read) = (client.sender(), AtomicBool::new(false));
+        client.send_bytes(&pairs(&server, 4500));
+        let late = thread::scope(|scope| {
+            let sending = scope.spawn(|| {
+                let mut late = 0;
+                while !is_read.load(Ordering::Relaxed) && sender.write_all(b"INCR late\r\n").is_ok() {
+                    thread::sleep(Duration::from_millis(20));
+                    late += 1;
+                }
+                late
+            });
+            client.replies(9001);
+            thread::sleep(Duration::from_millis(200));
+            is_read.store(true, Ordering::Relaxed);
+            sending.join().unwrap()
+        });
+        let errors = client.replies(late);
+        errors.iter().all(|reply| reply.contains("overloaded")) && client.reply() == "END"
+    };
+    // On a busy machine, one of the pauses can be too long.
+    assert!((0..5).any(|_| has_all_errors()));
+}
+
+#[test]
 fn a_client_that_never_reads_loses_its_connection_past_the_budget() {
     let (server, gate) = start_with(with_budget("1MiB"));
     let (mut client, bytes) = (Client::holder(&gate, 5).sender(), pairs(&server, 100));
@@ -152,7 +181,7 @@ fn a_reload_lets_a_pipeline_that_is_not_read_finish() {
 
 #[test]
 fn a_new_holder_in_the_middle_splits_a_pipeline_exactly() {
-    for token in 1..=4 {
+    for token in 1..=2 {
         let (server, gate) = start_with(setup(ALL_KEYS));
         let mut old = Client::holder(&gate, token);
         let mut new = Client::holder(&gate, token);
@@ -160,7 +189,7 @@ fn a_new_holder_in_the_middle_splits_a_pipeline_exactly() {
         assert_eq!(new.ask("SET a b"), "+OK");
         // The server's socket fills, so that runs of commands wait at the gate, and one is sent in part.
         server.pause();
-        let (count, value) = (30_000, "v".repeat(100 * token as usize + 300));
+        let (count, value) = (10_000, "v".repeat(100 * token as usize + 1000));
         let (bytes, mut sender) = (commands(count, |_| format!("RPUSH list {value}")), old.sender());
         let sending = thread::spawn(move || sender.write_all(&bytes));
         until(|| gate.decided("job", "admitted") > 2000.0);

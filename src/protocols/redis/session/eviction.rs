@@ -4,7 +4,9 @@
 //! client gets the replies to the commands that were sent, and an error for each further one. Only then the
 //! connection closes.
 
-use super::client::Progress;
+use std::time::Instant;
+
+use super::client::{Eviction, Progress};
 use super::relay::Relay;
 use crate::base::Reason;
 use crate::observe::paced;
@@ -13,27 +15,31 @@ use crate::protocols::redis::error_reply::ErrorReply;
 /// Throws commands away, and gives their errors. False if there was nothing to do.
 #[cold]
 pub(super) fn refuse_backlog(relay: &mut Relay<'_>) -> bool {
-    let Some(counted) = relay.client.unanswered().copied().filter(|_| !relay.is_ending) else {
+    if relay.is_ending {
         return false;
-    };
-    let error = ErrorReply::new(Reason::Overloaded, detail(relay));
-    let mut unanswered = counted.unwrap_or_else(|| begin(relay, &error));
+    }
+    let (error, now) = (ErrorReply::new(Reason::Overloaded, detail(relay)), Instant::now());
+    let mut eviction = relay.client.eviction().unwrap_or_else(|| Eviction {
+        unanswered: begin(relay, &error),
+        began: now,
+        last_input: now,
+    });
     let mut moved = relay.client.read();
+    if moved {
+        eviction.last_input = now;
+    }
     match relay.client.input.skip_commands() {
-        Ok(count) => unanswered += count,
+        Ok(count) => eviction.unanswered += count,
         Err(_unreadable) => relay.is_ending = true,
     }
     let line = error.line(None);
-    while unanswered > 0 && relay.client.takes_replies() && !relay.pending.is_full() {
+    while eviction.unanswered > 0 && relay.client.takes_replies() && !relay.pending.is_full() {
         relay.answer(line.clone());
-        (unanswered, moved) = (unanswered - 1, true);
+        (eviction.unanswered, moved) = (eviction.unanswered - 1, true);
     }
-    if let Some(counted) = relay.client.unanswered() {
-        *counted = Some(unanswered);
-    }
-    // A client that has got all this has finished its pipeline.
-    let is_answered = unanswered == 0 && relay.pending.is_empty() && relay.client.has_all_replies();
-    relay.is_ending |= is_answered && !moved && relay.client.input.is_drained();
+    relay.client.set_eviction(eviction);
+    let is_answered = !moved && relay.pending.is_empty() && relay.client.has_all_replies();
+    relay.is_ending |= is_answered && relay.client.input.is_drained() && eviction.is_over();
     moved || relay.is_ending
 }
 
@@ -45,7 +51,7 @@ fn begin(relay: &mut Relay<'_>, error: &ErrorReply) -> u64 {
         listener = relay.env.listener(),
         client = %relay.env.peer.ip,
         max_pipeline_bytes = relay.env.gate.listener.max_pipeline_bytes,
-        "commands of clients that read no replies have filled max_pipeline_bytes; the connection with most of them ends"
+        "commands of clients that read no replies have filled max_pipeline_bytes; the connection that holds most ends"
     );
     if relay.client.input.progress != Progress::Streaming {
         return 0;

@@ -24,8 +24,17 @@ pub(super) struct Backlog {
     /// How many bytes of replies the client's host has acknowledged, and since when it has taken no more.
     acknowledged: u64,
     silent_since: Instant,
-    /// The session refuses all commands, and so many of them still lack their error.
-    unanswered: Option<u64>,
+    /// Set when the session has begun to refuse all commands.
+    eviction: Option<Eviction>,
+}
+
+/// How far the refusal of an evicted client has come.
+#[derive(Clone, Copy)]
+pub struct Eviction {
+    /// So many commands still lack their error.
+    pub unanswered: u64,
+    pub began: Instant,
+    pub last_input: Instant,
 }
 
 struct Chunk {
@@ -41,8 +50,8 @@ enum Next {
     Input,
     /// The client may still be reading, or the budget may have room by then.
     Look(Instant),
-    /// The session refuses the commands. If the client reads nothing, its time ends then.
-    Refusal(Option<Instant>),
+    /// The session refuses the commands, and looks then whether the client's time is over.
+    Refusal(Instant),
 }
 
 impl Client {
@@ -78,8 +87,7 @@ impl Client {
     #[inline]
     pub fn backlog_deadline(&self) -> Option<Instant> {
         match self.input.backlog.as_ref()?.next {
-            Next::Look(at) => Some(at),
-            Next::Refusal(until) => until,
+            Next::Look(at) | Next::Refusal(at) => Some(at),
             Next::Nothing | Next::Input => None,
         }
     }
@@ -90,9 +98,25 @@ impl Client {
         self.input.backlog.as_deref().is_some_and(Backlog::is_evicted)
     }
 
-    /// How many commands of an evicted client lack their error. `None` until the session has begun to count them.
-    pub fn unanswered(&mut self) -> Option<&mut Option<u64>> {
-        Some(&mut self.input.backlog.as_mut()?.unanswered)
+    pub fn eviction(&self) -> Option<Eviction> {
+        self.input.backlog.as_ref()?.eviction
+    }
+
+    pub fn set_eviction(&mut self, eviction: Eviction) {
+        if let Some(backlog) = &mut self.input.backlog {
+            backlog.eviction = Some(eviction);
+        }
+    }
+}
+
+impl Eviction {
+    const PATIENCE: Duration = Duration::from_secs(5);
+    /// A proxy such as `hold` takes the errors while it still has the end of the pipeline.
+    const PAUSE_MIN: Duration = Duration::from_millis(500);
+
+    /// Whether a client that has got all its errors has finished its pipeline, or has had its time for that.
+    pub fn is_over(&self) -> bool {
+        self.last_input.elapsed() >= Eviction::PAUSE_MIN || self.began.elapsed() >= Eviction::PATIENCE
     }
 }
 
@@ -104,7 +128,7 @@ impl Backlog {
             next: Next::Nothing,
             acknowledged: 0,
             silent_since: Instant::now(),
-            unanswered: None,
+            eviction: None,
         }
     }
 
@@ -170,12 +194,12 @@ impl Backlog {
     /// An evicted client gets some time to end its pipeline, and to read its errors.
     fn await_reader(&mut self, stream: &Stream, is_stalled: bool) -> io::Result<Next> {
         let now = self.note_progress(stream);
-        if !matches!(self.next, Next::Refusal(Some(_))) {
+        if !is_stalled || !matches!(self.next, Next::Refusal(_)) {
             self.silent_since = now;
         }
-        match is_stalled.then_some(self.silent_since + EVICTION_MAX) {
-            Some(until) if until <= now => Err(io::ErrorKind::TimedOut.into()),
-            until => Ok(Next::Refusal(until)),
+        match now < self.silent_since + Eviction::PATIENCE {
+            true => Ok(Next::Refusal(now + SILENCE_MIN)),
+            false => Err(io::ErrorKind::TimedOut.into()),
         }
     }
 
@@ -243,4 +267,3 @@ const READS_MAX: usize = 32;
 const SILENCE_MIN: Duration = Duration::from_millis(50);
 /// With a full budget, it gets this long to take one.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
-const EVICTION_MAX: Duration = Duration::from_secs(5);

@@ -16,6 +16,7 @@ use std::time::Duration;
 use smallvec::SmallVec;
 
 use self::backlog::Backlog;
+pub use self::backlog::Eviction;
 pub use self::elements::OwnElements;
 use self::late::LateReplies;
 pub use self::profile::{Profile, Transaction};
