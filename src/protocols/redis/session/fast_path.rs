@@ -31,8 +31,8 @@ pub(super) struct FastPath {
 }
 
 /// The usual commands that have come together. The caller of each method has to put the request of an admitted command
-/// at `place` among those for the server.
-struct Batch<'b, 'a> {
+/// at `place` among those for the server. With `IS_LONG`, the pipeline is long enough for runs.
+struct Batch<'b, 'a, const IS_LONG: bool> {
     env: &'b Env<'a>,
     profile: &'b Profile,
     pending: &'b mut PendingReplies<'a>,
@@ -59,7 +59,15 @@ enum Shared {
 
 impl FastPath {
     /// Queues the next usual commands. False: there was none, and nothing has changed.
+    #[inline]
     pub(super) fn take(&mut self, relay: &mut Relay<'_>, judge: &mut Judge) -> bool {
+        let took = !relay.pending.takes_runs() && self.take_batch::<false>(relay, judge);
+        relay.pending.takes_runs() && self.take_batch::<true>(relay, judge) || took
+    }
+
+    /// There are two copies of this, so that a short pipeline pays nothing for the runs.
+    #[inline(never)]
+    fn take_batch<const IS_LONG: bool>(&mut self, relay: &mut Relay<'_>, judge: &mut Judge) -> bool {
         let (env, server, profile) = (&relay.env, &relay.server, &relay.profile);
         let is_usual = server.is_connected()
             && !(server.state.is_monitor || server.state.is_replica || server.is_spare())
@@ -71,7 +79,7 @@ impl FastPath {
         let Some(table) = server.table.as_deref().filter(|_| is_usual) else {
             return false;
         };
-        let mut batch = Batch {
+        let mut batch = Batch::<IS_LONG> {
             env,
             profile,
             pending: &mut relay.pending,
@@ -93,7 +101,7 @@ impl FastPath {
             }
             found.1
         };
-        while at < room && !batch.pending.is_full() {
+        while at < room && batch.has_room() {
             let rest = &bytes[at..];
             let place = |len: usize| begins + at as u64..begins + (at + len) as u64;
             let taken = if let Some((len, [first, second])) = parser.glance(rest)
@@ -126,7 +134,17 @@ impl FastPath {
     }
 }
 
-impl Batch<'_, '_> {
+impl<const IS_LONG: bool> Batch<'_, '_, IS_LONG> {
+    /// The caller of [`FastPath::take`] has seen that there is room for a short pipeline.
+    #[inline(always)]
+    fn has_room(&self) -> bool {
+        !if IS_LONG {
+            self.pending.is_full()
+        } else {
+            self.pending.takes_runs()
+        }
+    }
+
     /// Admits a command with one key.
     #[inline(always)]
     fn judge_key(
@@ -220,6 +238,7 @@ impl Batch<'_, '_> {
             self.used.note(&claim, &self.profile.identity);
         }
         let shared = if write { Shared::Write } else { Shared::Read };
+        let counted = (claim.rule, claim.token.is_some());
         if self.may_share(shared) && (is_alike || !write) {
             // A write is compared when its run is sent.
             let keeper = self.env.keeper;
@@ -227,12 +246,12 @@ impl Batch<'_, '_> {
                 .then_some(())?;
             self.pending.extend_last(len_of(&place));
         } else {
-            self.push_one(claim, write, is_alike, place)?;
+            self.push_one(&claim, write, is_alike, place)?;
             self.shared = Some(shared);
         }
-        if self.last != (claim.rule, claim.token.is_some()) {
+        if self.last != counted {
             self.count();
-            self.last = (claim.rule, claim.token.is_some());
+            self.last = counted;
         }
         self.uncounted += 1;
         Some(())
@@ -240,24 +259,24 @@ impl Batch<'_, '_> {
 
     #[inline(always)]
     fn may_share(&self, flight: Shared) -> bool {
-        self.pending.takes_runs() && self.shared == Some(flight)
+        IS_LONG && self.shared == Some(flight)
     }
 
     /// Gives a command with one claim a flight of its own.
     #[inline(always)]
-    fn push_one(&mut self, claim: Merged<'_>, write: bool, is_alike: bool, place: Range<u64>) -> Option<()> {
+    fn push_one(&mut self, claim: &Merged<'_>, write: bool, is_alike: bool, place: Range<u64>) -> Option<()> {
         let env = self.env;
         let reply = self.pending.push_if(
             place,
             #[inline(always)]
             |flight, before| {
                 flight.set_settle_after(env.gate.listener.upstream.settle_after);
-                admission::at_once_into(flight, env.keeper, claim, write, before.filter(|_| is_alike))
+                admission::at_once_into(flight, env.keeper, *claim, write, before.filter(|_| is_alike))
             },
         )?;
         // A read that was admitted can't be refused later, so its resource is not needed any more.
         if write {
-            Resource::put(&claim, &mut reply.resources);
+            Resource::put(claim, &mut reply.resources);
         }
         Some(())
     }

@@ -159,20 +159,27 @@ impl<'a> PendingReplies<'a> {
             .range(..self.sent)
             .any(|reply| reply.kind.is_the_servers());
         let mut begins = false;
-        while let Some(reply) = self.row.get_mut(self.sent) {
-            if reply.kind.is_the_servers() {
-                if reply.request.ends > sent {
+        loop {
+            let mut is_run = false;
+            for reply in self.row.range_mut(self.sent..) {
+                if reply.kind.is_the_servers() {
+                    if reply.request.ends > sent {
+                        break;
+                    }
+                    reply.sent = Some(now);
+                    begins |= std::mem::take(&mut idle);
+                }
+                self.sent += 1;
+                if reply.followers > 0 {
+                    is_run = true;
                     break;
                 }
-                reply.sent = Some(now);
-                begins |= std::mem::take(&mut idle);
-                if reply.followers > 0 {
-                    self.note_run_sent(self.sent, sent);
-                }
             }
-            self.sent += 1;
+            if !is_run {
+                return begins;
+            }
+            self.note_run_sent(self.sent - 1, sent);
         }
-        begins
     }
 
     /// The first entry whose request was not sent whole.
@@ -288,41 +295,34 @@ impl<'a> PendingReplies<'a> {
     ) -> (usize, bool) {
         let (mut settled, mut fine, mut count) = (0, false, 0);
         let mut writes: Option<(Instant, u64)> = None;
-        let (mut replies, mut followers) = (self.row.iter_mut(), 0);
-        let mut next = replies.next();
-        while let Some(reply) = &mut next {
+        let mut followers = 0;
+        for reply in &mut self.row {
             let plain = matches!(reply.kind, ReplyKind::Plain) && !reply.muted && !reply.in_transaction;
             if !plain || reply.request.ends > sent {
                 break;
             }
-            let Some(len) = short_reply(&bytes[settled..]) else {
-                break;
-            };
-            let text = &bytes[settled..settled + len];
-            if text == b"+QUEUED\r\n"
-                || text[0] == b'-' && (is_redirect(&text[1..]) || Frame::breaks_off(&text[1..]))
+            let mut taken = 0;
+            while taken <= reply.followers
+                && let Some((len, is_fine)) = plain_reply(&bytes[settled..])
             {
-                break;
+                (settled, fine, taken) = (settled + len, fine | is_fine, taken + 1);
             }
-            fine |= text[0] != b'-';
-            settled += len;
-            if let (Some(sent), true) = (reply.sent, reply.is_fenced_write()) {
+            if let (Some(sent), true) = (reply.sent, taken > 0 && reply.is_fenced_write()) {
                 match &mut writes {
-                    Some((at, n)) if *at == sent => *n += 1,
+                    Some((at, n)) if *at == sent => *n += u64::from(taken),
                     _ => writes
-                        .replace((sent, 1))
+                        .replace((sent, taken.into()))
                         .into_iter()
                         .for_each(|(at, n)| log(at, n)),
                 }
             }
-            if reply.followers > 0 {
-                reply.followers -= 1;
-                followers += 1;
-                continue;
+            if taken <= reply.followers {
+                reply.followers -= taken;
+                followers += taken as usize;
+                break;
             }
             reply.request.flight.settle_here();
-            count += 1;
-            next = replies.next();
+            (count, followers) = (count + 1, followers + reply.followers as usize);
         }
         self.followers.count -= followers;
         self.window.note_replies(count + followers);
@@ -458,5 +458,22 @@ impl<'a> PendingReplies<'a> {
         for reply in self.row {
             reply.lose(gate, reason, session.as_deref_mut());
         }
+    }
+}
+
+/// The length of a whole short reply that only settles its command, and whether it is no error.
+#[inline(always)]
+fn plain_reply(bytes: &[u8]) -> Option<(usize, bool)> {
+    const OK: &[u8] = b"+OK\r\n";
+    if bytes.starts_with(OK) {
+        return Some((OK.len(), true));
+    }
+    let text = &bytes[..short_reply(bytes)?];
+    match text {
+        b"+QUEUED\r\n" => None,
+        [b'-', error @ ..] => {
+            (!is_redirect(error) && !Frame::breaks_off(error)).then_some((text.len(), false))
+        }
+        _ => Some((text.len(), true)),
     }
 }

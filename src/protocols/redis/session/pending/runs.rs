@@ -41,6 +41,7 @@ impl<'a> PendingReplies<'a> {
     }
 
     /// The first command of the run at `index` was sent, and the socket has taken `sent` bytes in all.
+    #[inline(never)]
     pub(super) fn note_run_sent(&mut self, index: usize, sent: u64) {
         let run = &mut self.row[index];
         let mut left = run.followers;
