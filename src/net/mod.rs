@@ -307,6 +307,15 @@ impl Stream {
         }
     }
 
+    /// Shortens a write, so that the peer can read none of its bytes that [`Stream::try_write`] has not reported as taken.
+    #[inline]
+    pub(crate) fn exact_len(&self, len: usize) -> usize {
+        match &self.io {
+            Io::Tls(_) => len.min(session::RECORD_MAX),
+            Io::Tcp(_) | Io::Unix(_) => len,
+        }
+    }
+
     /// Whether nothing has come since the last read, neither bytes nor an end. It costs a system call only
     /// with `ask_kernel`.
     pub fn is_silent(&mut self, ask_kernel: bool) -> bool {

@@ -2,7 +2,7 @@
 //!
 //! When [`Session::try_write`] says that bytes were taken, the kernel has their records whole. So a write can
 //! commit before the system call that could carry the record with its last byte (S5). The peer can't decrypt
-//! a record that it has only in part.
+//! a record that it has only in part. But it can read the first records of a write that was not taken whole.
 
 use std::cell::RefCell;
 use std::io::{self, BufRead, Write as _};
@@ -18,6 +18,8 @@ use crate::base::buf::BUF_MAX;
 
 /// How many bytes are made into records at once, and leave by one system call.
 const SEAL_MAX: usize = 64 * 1024;
+/// How many bytes fit into one record.
+pub(super) const RECORD_MAX: usize = 16 * 1024;
 /// How many bytes are read at once.
 const READ_MAX: usize = 64 * 1024;
 /// After so many reads with nothing for the reader (tickets, new keys, empty records), other tasks get their

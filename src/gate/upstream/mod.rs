@@ -242,6 +242,10 @@ impl Conn {
                 }
             }
         }
+        if sealed == 0 && !committed.is_empty() {
+            // Otherwise the backend could get a request whose commit is taken back.
+            len = self.stream.exact_len(len);
+        }
         self.pace(committed.iter().any(|request| request.flight.is_leased_write()));
         let result = self.stream.try_write(&outbox.filled()[..len]);
         self.note_write();
