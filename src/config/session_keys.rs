@@ -16,7 +16,6 @@ const COMPARED_ELSEWHERE: &[&str] = &[
     "lock_down",
     "advertise",
     "limits",
-    "stop_waits_for_sessions",
     "errors",
     "unmatched",
     "ask_for_password",

@@ -8,7 +8,7 @@ use crate::harness::redis::{Client, RULES, Server, setup, start_with};
 
 fn patient(waits: bool) -> (Server, Gate) {
     let setup = setup(RULES).version(2).settle_after("2s");
-    let key = format!("stop_waits_for_sessions: {waits}");
+    let key = format!("limits: {{ stop_waits_for_sessions: {waits} }}");
     start_with(setup.top("shutdown_timeout: 10m").listener(&key))
 }
 

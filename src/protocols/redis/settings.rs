@@ -59,9 +59,6 @@ section! {
         upstream: RedisUpstreamKeys,
         /// Limits for clients.
         limits: Limits = "{}",
-        /// With true and version 2, a stop waits for the connections of present holders, as it does for their database
-        /// sessions. A worker that stays connected then makes each stop take nearly all of shutdown_timeout.
-        stop_waits_for_sessions: Flag = "false",
         /// What happens to keys that no rule matches, and to commands that write without naming a key.
         unmatched: UnmatchedKeys = "{}",
         /// The rules, in order. The first rule that takes a key counts for it.
@@ -106,6 +103,9 @@ section! {
         idle_timeout: Optional<Positive> => "1h",
         /// How many commands may wait at once for older writes.
         max_waiting: Count = "1024",
+        /// With true and version 2, a stop waits for the connections of present holders, as it does for their database
+        /// sessions. A worker that stays connected then makes each stop take nearly all of shutdown_timeout.
+        stop_waits_for_sessions: Flag = "false",
     }
 }
 

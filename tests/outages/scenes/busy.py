@@ -27,7 +27,8 @@ def under_redis_job(stage):
     Daemon("redis", ["redis-server", "--bind", "127.0.0.1", "--port", port], lambda: listens(port)).start()
     rules = [rule(name, {"keys": f"{name}*"}, {"connection": True}) for name in ("writes", "others")]
     listener = {"name": "redis", "protocol": "redis", "upstream": {"url": f"tcp://127.0.0.1:{port}"}, "rules": rules}
-    front = fronts.one_gate(stage, [listener | {"stop_waits_for_sessions": True}], shutdown_timeout="10m")
+    listener["limits"] = {"stop_waits_for_sessions": True}
+    front = fronts.one_gate(stage, [listener], shutdown_timeout="10m")
     write = partial(push, front.ports["redis"])
     stage.stale_holder(partial(write, "writes"))
     command, url = [sys.executable, CLIENTS / "redis_job.py"], f"redis://127.0.0.1:{front.ports['redis']}"

@@ -13,7 +13,7 @@ impl TrackedHolder {
     /// Call it after commands that may have changed the token, or used the first resource.
     #[inline]
     pub(super) fn update(&mut self, relay: &Relay<'_>, used: &Used) {
-        if relay.env.gate.settings.keys.stop_waits_for_sessions || self.0.is_some() {
+        if relay.env.gate.settings.keys.limits.stop_waits_for_sessions || self.0.is_some() {
             self.describe(relay, used);
         }
     }
@@ -25,7 +25,7 @@ impl TrackedHolder {
             return;
         }
         let held = used.latest(identity).or_else(|| presented(relay));
-        let Some(held) = held.filter(|_| gate.settings.keys.stop_waits_for_sessions) else {
+        let Some(held) = held.filter(|_| gate.settings.keys.limits.stop_waits_for_sessions) else {
             self.0 = None;
             return;
         };

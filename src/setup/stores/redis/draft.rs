@@ -57,7 +57,7 @@ async fn add_user(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()> {
         let keys = yaml! { protocol: "redis" }.and(draft.lock_down_key(is_by_network)).and(yaml! {
             clients: logins.clients.clone(),
             upstream: yaml! { url: server.url }.and(upstream.clone()).with("tls", tls),
-            stop_waits_for_sessions: "true",
+            limits: yaml! { stop_waits_for_sessions: "true" },
             rules: vec![yaml! { name: "job", match: yaml! {}, resource: &*resource, token: yaml! { connection: "true" } }],
         });
         let listener = draft.listener(&own, 6380, keys);
