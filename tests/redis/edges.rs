@@ -427,7 +427,11 @@ fn a_server_at_a_socket_in_the_file_system_is_fenced_alike() {
 /// record is sent, the record must not be sent. And a command that was sent must not be reported as refused.
 #[test]
 fn what_stands_in_a_record_of_tls_that_was_not_taken_goes_nowhere_once_it_is_stale() {
-    const PUSHES: usize = 12_000;
+    take_over_behind_full_tls_socket(12_000, 1_000);
+    take_over_behind_full_tls_socket(1_200, 10_000);
+}
+
+fn take_over_behind_full_tls_socket(pushes: usize, value_len: usize) {
     let pki = Pki::new();
     let (server, port) = Server::behind_tls(&pki);
     let gate = setup(RULES)
@@ -439,8 +443,8 @@ fn what_stands_in_a_record_of_tls_that_was_not_taken_goes_nowhere_once_it_is_sta
     assert_eq!(old.ask("GET orders:1"), "nil");
     assert_eq!(new.ask("GET free:1"), "nil");
     server.pause();
-    let padding = vec![b'p'; 1_000];
-    let mut row = written(&[b"RPUSH", b"orders:1", &padding]).repeat(PUSHES);
+    let padding = vec![b'p'; value_len];
+    let mut row = written(&[b"RPUSH", b"orders:1", &padding]).repeat(pushes);
     // A command without a fence after all the fenced ones.
     row.extend(written(&[b"ECHO", &[b'e'; 100_000]]));
     let (pushed, replies) = std::thread::scope(|scope| {
@@ -448,7 +452,7 @@ fn what_stands_in_a_record_of_tls_that_was_not_taken_goes_nowhere_once_it_is_sta
         let sending = scope.spawn(move || {
             sender.send_bytes(&row);
             let mut replies = Vec::new();
-            while replies.len() <= PUSHES && replies.last().is_none_or(|last| last != "END") {
+            while replies.len() <= pushes && replies.last().is_none_or(|last| last != "END") {
                 replies.push(sender.reply());
             }
             replies

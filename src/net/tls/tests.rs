@@ -248,6 +248,22 @@ async fn what_was_taken_can_be_read_by_a_peer_that_gets_nothing_more() {
 }
 
 #[tokio::test]
+async fn after_writes_of_the_exact_length_the_peer_can_read_only_what_was_taken() {
+    let folder = Folder::new();
+    let (mut near, mut far) = folder.pair_of_ends().await;
+    let body = pattern(8 << 20);
+    let mut taken = 0;
+    while let Ok(n) = near.try_write(&body[taken..][..near.exact_len(64 * 1024)]) {
+        taken += n;
+    }
+    near.end_writes().unwrap();
+    let mut came = Vec::new();
+    let _ended = far.0.read_to_end(&mut came);
+    assert!(taken > 0);
+    assert_eq!(came.len(), taken);
+}
+
+#[tokio::test]
 async fn messages_of_tls_own_never_hide_that_a_record_has_left() {
     let folder = Folder::new();
     let (mut near, mut far) = folder.pair_of_ends().await;
