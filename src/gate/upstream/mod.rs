@@ -243,7 +243,7 @@ impl Conn {
             }
         }
         if sealed == 0 && !committed.is_empty() {
-            // Otherwise the backend could get a request whose commit is taken back.
+            // With several TLS records, the backend could get a request whose commit is taken back below.
             len = self.stream.exact_len(len);
         }
         self.pace(committed.iter().any(|request| request.flight.is_leased_write()));

@@ -287,7 +287,7 @@ fn add_marks(found: &mut NamedMarks, page: &[KeyValue], keys: &Keys) -> Result<(
     Ok(())
 }
 
-/// The wanted keys. Its caller probably goes through all marks, and asks for the next ones behind these.
+/// Reads the wanted keys in narrow ranges. Remembers the width, because a list asks for the next page soon.
 async fn small_page(pages: Pages<'_>, prefix_len: usize) -> Result<Vec<KeyValue>, Failure> {
     let (cluster, wanted) = (pages.cluster, pages.wanted);
     let mut pages = SmallPages::of(pages, prefix_len, cluster.shared_len.load(Relaxed));
