@@ -126,8 +126,10 @@ impl Keeper {
     ) {
         let mut slot = fence.active();
         let Some(active) = slot.as_deref_mut() else { return };
+        // Before the hold, because another wait can begin at the moment at which this one ends.
+        let now = self.clock.now();
         let hold = self.hold_of(fence, active);
-        let effects = step(&mut active.core, self.clock.now(), hold);
+        let effects = step(&mut active.core, now, hold);
         let deferred = active.defer(effects);
         active::rest(&mut slot);
         drop(slot);

@@ -34,6 +34,8 @@ mod retirement;
 mod session_watch;
 mod sessions;
 mod sweeper;
+#[cfg(test)]
+mod tests;
 mod timer;
 mod token_order;
 mod work;
