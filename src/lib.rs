@@ -55,6 +55,7 @@
 //!  4 locks/                    lock services: take a lock, keep it, give it back, and read its number
 //!    decide/                   decisions without input or output
 //!  3 clients/                  our own connections to HTTP, Redis, etcd, PostgreSQL and MySQL, and their one error
+//!    decide/resource/          pure: the keeper's decisions for one resource: joins, changes of the mark, other gates
 //!  2 endpoint/                 a URL's hosts, login, TLS and place. It is parsed once
 //!    report.rs                 what a gate tells `hold` and `verify` about a write
 //!    decide/proof/             old sessions at a store, and which raises wait for them

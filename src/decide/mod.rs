@@ -5,4 +5,5 @@ pub mod crew;
 pub mod fence;
 pub mod owner;
 pub mod proof;
+pub(crate) mod resource;
 pub mod rules;

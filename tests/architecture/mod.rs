@@ -16,10 +16,11 @@ use self::paths::{as_written, children, is_within, mentioned, module_of};
 const LINES_MAX: usize = 500;
 
 /// Modules without side effects: they get the time as an argument, and return what the caller has to do.
-const PURE: [&str; 6] = [
+const PURE: [&str; 7] = [
     "decide/crew/",
     "decide/fence/",
     "decide/owner/",
+    "decide/resource/",
     "decide/rules/",
     "hold/verdict/",
     "wire/",

@@ -5,7 +5,7 @@
 
 use super::{Act, Around, Level, Test, Want};
 use crate::base::{Token, TokenFormat};
-use crate::decide::fence::Claim;
+use crate::decide::fence::{Arrival, Claim};
 use crate::decide::owner::Revision;
 
 /// A token that a join may make the mark at once, if it is higher and no other gate is involved.
@@ -38,10 +38,18 @@ impl Purpose {
 
     /// Whether the request is refused where this is the mark, or the floor of a resource without one.
     pub(crate) fn is_refused_by(&self, highest: Option<Token>) -> bool {
-        highest.is_some_and(|highest| match self.claim {
-            Claim::Token(token) => !(self.least(token)..=token).contains(&highest),
-            Claim::Without { until_fenced } => until_fenced,
-        })
+        highest.is_some_and(|highest| self.refusal(0, highest).is_some())
+    }
+
+    /// Why it is refused there, as part number `index` of its request.
+    pub(crate) fn refusal(&self, index: usize, highest: Token) -> Option<Arrival> {
+        match self.claim {
+            Claim::Token(token) if token < highest => Some(Arrival::Stale { index, highest }),
+            Claim::Token(token) => {
+                (highest < self.least(token)).then_some(Arrival::StepTooLarge { index, highest })
+            }
+            Claim::Without { until_fenced } => until_fenced.then_some(Arrival::Missing { index }),
+        }
     }
 
     /// The lowest mark from which the token is within reach.

@@ -1,4 +1,4 @@
-//! The state that a fence has only while something is under way there: its core, the resource's name, the
+//! The state that a fence has only while something is under way there: its machine, the resource's name, the
 //! requests to wake. It is dropped when the fence is at rest and no information would be lost.
 
 use std::sync::Arc;
@@ -9,44 +9,22 @@ use tokio::sync::oneshot;
 
 use super::Fence;
 use super::raises::Source;
-use super::reading::Reading;
-use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::crew::Standing;
-use crate::decide::fence::{Core, Door, Step};
+use crate::decide::fence::Core;
+use crate::decide::resource::ResourceMachine;
 use crate::marks::ledger::Audit;
 
 /// The active state of one fence, under its entry's mutex.
 #[derive(Debug)]
 pub struct ActiveFence {
-    pub core: Core,
+    pub(super) machine: ResourceMachine<Source>,
     /// The resource's name, once a request has told it. Every raise does.
     pub name: Option<Arc<str>>,
-    pub format: TokenFormat,
     /// Requests refused here since the start.
     pub refused: u64,
-    /// When the raise under way began.
-    pub since: Option<Moment>,
     /// Whether the ledger's last answer was a failure.
     pub unstored: bool,
     pub reset: Option<PendingReset>,
-    pub(super) join: Join,
-    /// What the last join has read, if it has left no use.
-    pub(super) reading: Option<Reading>,
-    /// The gate has joined a resource without a mark. Only this state keeps such a fence in the table.
-    is_kept: bool,
-    /// Where the highest token came from. `None` if another gate has it.
-    pub(super) raised_by: Option<Source>,
-    /// Where the token came from that is on its way to the ledger.
-    pub(super) storing_for: Option<Source>,
     waiters: Vec<Waiter>,
-}
-
-/// The latest attempt to join the resource.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Join {
-    Over,
-    UnderWay,
-    Failed,
 }
 
 /// A reset that is not durable yet.
@@ -92,58 +70,29 @@ impl WaiterId {
 }
 
 impl ActiveFence {
-    fn new(core: Core) -> ActiveFence {
+    fn new(machine: ResourceMachine<Source>) -> ActiveFence {
         ActiveFence {
-            core,
+            machine,
             name: None,
-            format: TokenFormat::Integer,
             refused: 0,
-            since: None,
             unstored: false,
             reset: None,
-            join: Join::Over,
-            reading: None,
-            is_kept: false,
-            raised_by: None,
-            storing_for: None,
             waiters: Vec::new(),
         }
     }
 
+    pub(super) fn core(&self) -> &Core {
+        self.machine.core()
+    }
+
     /// Whether nothing is under way here, and no request or session is registered.
     pub(super) fn is_idle(&self) -> bool {
-        self.core.is_at_rest()
-            && self.waiters.is_empty()
-            && self.reset.is_none()
-            && self.join != Join::UnderWay
+        self.machine.is_idle() && self.waiters.is_empty()
     }
 
-    /// Takes from the ledger's answer what the core doesn't know of. This comes before the door opens.
-    pub(super) fn note_standing(&mut self, door: &Door, standing: &Standing) {
-        self.reading = None;
-        self.is_kept = standing.is_joined && standing.mark.is_none();
-        if standing.mark.is_some_and(|mark| mark.is_vacant) && self.raised_by.is_none() {
-            door.set_vacant(true);
-        }
-    }
-
-    /// Notes the resource's name and format, if they are not known yet.
-    pub fn is_named(&mut self, name: &str, format: TokenFormat) {
-        if self.name.is_none() {
-            self.name = Some(name.into());
-            self.format = format;
-        }
-    }
-
-    /// A holder has come to a vacant fence. Returns the mark if no raise is under way that will name the holder.
-    pub(super) fn occupy(&mut self, door: &Door, by: &Source) -> Option<Token> {
-        door.set_vacant(false);
-        self.raised_by = Some(by.clone());
-        if matches!(self.core.step(), Step::Committing(persist) if Some(persist.token) == self.core.highest())
-        {
-            self.storing_for = Some(by.clone());
-        }
-        self.core.mark().filter(|_| self.core.step() == Step::Open)
+    /// Notes the resource's name, if it is not known yet.
+    pub fn set_name(&mut self, name: &str) {
+        self.name.get_or_insert_with(|| name.into());
     }
 
     /// Registers a waker, in the place `id` if that still exists.
@@ -162,8 +111,8 @@ impl ActiveFence {
     }
 
     /// Takes all wakers. A request that still waits registers again.
-    pub fn take_wakers(&mut self) -> Vec<Waker> {
-        self.waiters.drain(..).map(|s| s.waker).collect()
+    pub fn take_wakers(&mut self) -> impl Iterator<Item = Waker> {
+        self.waiters.drain(..).map(|s| s.waker)
     }
 
     /// The wakers of the requests of this kind. They stay registered.
@@ -178,7 +127,7 @@ impl ActiveFence {
     }
 
     /// Tells the operator that the reset is durable, and returns its entry in the audit trail.
-    pub fn reset_is_durable(&mut self) -> Option<Audit> {
+    pub fn finish_reset(&mut self) -> Option<Audit> {
         let reset = self.reset.take()?;
         // It fails if the operator has gone, and then no answer is needed.
         let _gone = reset.done.send(());
@@ -188,7 +137,7 @@ impl ActiveFence {
 
 /// The active state of `fence`. If there is none, it is made from the fence's door.
 pub fn open<'g>(slot: &'g mut Option<Box<ActiveFence>>, fence: &Fence<'_>) -> &'g mut ActiveFence {
-    slot.get_or_insert_with(|| Box::new(ActiveFence::new(Core::at_rest(&fence.door))))
+    slot.get_or_insert_with(|| Box::new(ActiveFence::new(ResourceMachine::new(&fence.door))))
 }
 
 /// Takes a waiter off the fence's list.
@@ -204,7 +153,7 @@ pub fn forget(fence: &Fence<'_>, id: WaiterId) {
 pub fn rest(slot: &mut Option<Box<ActiveFence>>) {
     if slot
         .as_ref()
-        .is_some_and(|s| s.is_idle() && s.refused == 0 && !s.is_kept && s.reading.is_none())
+        .is_some_and(|s| s.machine.can_be_dropped() && s.waiters.is_empty() && s.refused == 0)
     {
         *slot = None;
     }

@@ -3,8 +3,9 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use parking_lot::MappedMutexGuard;
 use smallvec::SmallVec;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Sleep, sleep};
@@ -12,15 +13,17 @@ use tokio::time::{Sleep, sleep};
 use super::active::{self, ActiveFence, WaiterId, WaiterKind};
 use super::ask::{Ask, Refused};
 use super::confirmation::Confirmation;
+use super::effects::Deferred;
 use super::fence_ref::FenceRef;
-use super::fences::is_away;
 use super::flight::Flight;
-use super::joining::{Begun, Joins};
 use super::ownership::LapseWaiter;
-use super::raises::{Access, Source};
-use super::{Deferred, Fence, Keeper};
-use crate::base::Moment;
-use crate::decide::fence::{self, Arrival, Claim, Comparison, Effects, Party, Step};
+use super::raises::{Access, OfferFlag, Source};
+use super::transition::KeeperContext;
+use super::{Fence, Keeper};
+use crate::decide::fence::{Arrival, Claim, Step};
+use crate::decide::resource::{
+    self, ArrivalOutcome, ArrivalPart, ArrivingRequest, ResourceEffect, Transition,
+};
 use crate::observe::Warnings;
 use crate::observe::events::Actor;
 use crate::observe::statement::{Stated, Statement};
@@ -32,6 +35,20 @@ pub struct Admitted<'k> {
     pub flight: Flight<'k>,
     /// Whether the request was the first with its token.
     pub raised: bool,
+}
+
+/// A raise or a join that a request has started.
+#[derive(Debug)]
+pub(crate) struct Begun {
+    is_raise: bool,
+    offer_flag: Option<OfferFlag>,
+}
+
+impl Begun {
+    /// Whether the request's token is known by now to be the first of its kind.
+    pub(crate) fn has_raised(&self) -> bool {
+        self.is_raise || self.offer_flag.as_ref().is_some_and(OfferFlag::is_set)
+    }
 }
 
 /// Limits how many requests of one listener wait.
@@ -82,8 +99,8 @@ impl Keeper {
             permit: None,
             pause: None,
             confirmation: Confirmation::new(self.issuers.get().filter(|_| by != Actor::Operator), asks),
-            joins: Joins::default(),
-            came_at: None,
+            request: ArrivingRequest::new(by == Actor::Operator),
+            offer_flag: None,
             raised: false,
             write,
             by,
@@ -97,19 +114,7 @@ impl Keeper {
         let fence = self.fences.get(resource)?;
         let slot = fence.active();
         let active = slot.as_ref()?;
-        (active.count(WaiterKind::Waiting) > 0).then(|| active.core.step())
-    }
-
-    /// Starts the raise of a request that need not wait any more. False if its token raises nothing.
-    pub(super) fn raise_for(self: &Arc<Self>, ask: Ask<'_>, Source { by, raiser }: Source) -> bool {
-        let (asks, room) = ([ask], WaitLimit::new(1));
-        if self.fences.is_away(asks[0].name) || !self.would_raise(&asks) {
-            return false;
-        }
-        let mut admission = self.admit(&asks, &room, !raiser.read, by);
-        admission.statement = raiser.statement.upgrade();
-        let _goes_on = admission.poll(&mut Context::from_waker(Waker::noop()));
-        admission.raised
+        (active.count(WaiterKind::Waiting) > 0).then(|| active.core().step())
     }
 }
 
@@ -127,9 +132,8 @@ pub struct Admission<'k, 'a> {
     /// See [`pause_after`].
     pause: Option<Pin<Box<Sleep>>>,
     confirmation: Confirmation,
-    joins: Joins,
-    /// When the request has first found a fence away.
-    came_at: Option<Instant>,
+    request: ArrivingRequest,
+    offer_flag: Option<OfferFlag>,
     raised: bool,
     write: bool,
     by: Actor,
@@ -144,16 +148,6 @@ struct Wait<'k> {
     index: usize,
     access: Access,
     waiter: Option<WaiterId>,
-}
-
-/// Why a request has not arrived at its fences. Nothing has changed there.
-enum Early {
-    /// A floor or a [`super::reading::Reading`] refuses the request, or a join has failed.
-    Refused(Refused),
-    /// The gate has to join some of the resources first.
-    Away,
-    /// These asks must be confirmed first.
-    Unconfirmed(Vec<usize>),
 }
 
 impl<'a> Admission<'_, 'a> {
@@ -189,56 +183,71 @@ impl<'k> Admission<'k, '_> {
             .permit
             .take()
             .or_else(|| self.wait_limit.0.try_acquire().ok());
-        let (arrival, deferred) = loop {
+        self.request.may_wait = self.permit.is_some();
+        let arrival = loop {
             ready!(self.confirmation.poll(cx))?;
-            match self.arrive(cx.waker()) {
-                Ok(arrived) => break arrived,
-                Err(Early::Refused(refused)) => {
-                    self.joins.start(self.keeper);
-                    return Poll::Ready(Err(refused));
+            let (outcome, deferred) = self.arrive(cx.waker());
+            self.carry_out(deferred);
+            match outcome {
+                ArrivalOutcome::Compared(arrival) | ArrivalOutcome::Away(arrival) => break arrival,
+                ArrivalOutcome::Unconfirmed(parts) => {
+                    let needed = parts.into_iter().map(|part| self.waits[part].index);
+                    self.confirmation.ask(self.asks, needed);
                 }
-                Err(Early::Away) => {
-                    self.joins.start(self.keeper);
-                    self.pause = pause_after(self.waits.len());
-                    return Poll::Pending;
-                }
-                Err(_) if self.permit.is_none() => return Poll::Ready(Err(Refused::Overloaded)),
-                Err(Early::Unconfirmed(unconfirmed)) => self.confirmation.ask(self.asks, &unconfirmed),
             }
         };
+        if let Some(refused) = Refused::of(arrival, |part| self.waits[part].index) {
+            return Poll::Ready(Err(refused));
+        }
+        let Arrival::Waits { raised } = arrival else {
+            return Poll::Ready(Ok(self.admitted()));
+        };
+        self.raised |= raised;
+        self.pause = pause_after(self.waits.len());
+        Poll::Pending
+    }
+
+    /// Arrives at all fences under their locks. Returns what is left to do for each fence.
+    fn arrive(&mut self, waker: &Waker) -> (ArrivalOutcome, SmallVec<[Deferred; 1]>) {
+        let keeper = self.keeper;
+        let mut locked: SmallVec<[_; 1]> = SmallVec::new();
+        for wait in &mut self.waits {
+            wait.fence.door.touch();
+            let mut slot = wait.fence.active();
+            let ask = &self.asks[wait.index];
+            active::open(&mut slot, &wait.fence).set_name(ask.name);
+            locked.push(LockedWait {
+                slot,
+                fence: &wait.fence,
+                ask,
+                access: wait.access,
+                is_unconfirmed: self.confirmation.is_unasked(wait.index),
+                waiter: &mut wait.waiter,
+            });
+        }
+        let accesses: SmallVec<[Access; 8]> = locked.iter().map(|wait| wait.access).collect();
+        let origin = |part: usize| {
+            keeper
+                .raises
+                .source(self.statement.as_ref(), self.by, accesses[part])
+        };
+        let mut parts: SmallVec<[_; 1]> = locked.iter_mut().map(|wait| wait.as_part(keeper)).collect();
+        let outcome = resource::arrive(&mut parts, &mut self.request, origin, keeper.clock.now());
+        let effects: SmallVec<[_; 1]> = parts.into_iter().map(ArrivalPart::into_effects).collect();
+        let finished = locked.iter_mut().zip(effects);
+        let deferred = finished.map(|(wait, effects)| wait.finish(keeper, effects, &outcome, waker));
+        let deferred = deferred.collect();
+        (outcome, deferred)
+    }
+
+    fn carry_out(&mut self, deferred: SmallVec<[Deferred; 1]>) {
         for (wait, mut deferred) in self.waits.iter().zip(deferred) {
-            if let Some(source) = deferred.raised.take() {
-                self.keeper.raises.remember(wait.fence.key(), source);
-                self.keeper.issuers.note_raise(self.asks[wait.index].name);
+            if deferred.has_raised() {
                 self.check_order(&self.asks[wait.index]);
             }
-            if let Some((token, source)) = &deferred.occupied {
-                self.keeper
-                    .raises
-                    .tell_occupied(wait.fence.key(), &self.asks[wait.index], *token, source);
-            }
+            deferred.report_offer_to(&mut self.offer_flag);
             self.keeper.carry_out(&wait.fence, deferred);
         }
-        let ask_of = |party: usize| self.waits[party].index;
-        Poll::Ready(Err(match arrival {
-            Arrival::Waits { raised } => {
-                self.raised |= raised;
-                self.pause = pause_after(self.waits.len());
-                return Poll::Pending;
-            }
-            Arrival::Admitted => return Poll::Ready(Ok(self.admitted())),
-            Arrival::Stale { index, highest } => Refused::Stale {
-                index: ask_of(index),
-                highest,
-            },
-            Arrival::Missing { index } => Refused::Missing { index: ask_of(index) },
-            Arrival::StepTooLarge { index, highest } => Refused::StepTooLarge {
-                index: ask_of(index),
-                highest,
-            },
-            Arrival::Overloaded => Refused::Overloaded,
-            Arrival::Unstored => Refused::Unstored,
-        }))
     }
 
     /// The request has raised the mark of this ask.
@@ -258,7 +267,7 @@ impl<'k> Admission<'k, '_> {
     fn admitted(&mut self) -> Admitted<'k> {
         if let [ask] = self.asks
             && !self.raised
-            && self.joins.has_raised()
+            && self.has_join_raised()
         {
             self.check_order(ask);
         }
@@ -272,7 +281,7 @@ impl<'k> Admission<'k, '_> {
             .collect();
         Admitted {
             flight: Flight::new(self.keeper, fence_refs, self.write),
-            raised: self.has_raised(),
+            raised: self.raised || self.has_join_raised(),
         }
     }
 
@@ -286,11 +295,14 @@ impl<'k> Admission<'k, '_> {
 
     /// What the request has started, which goes on without it.
     pub(crate) fn begun(&self) -> Option<Begun> {
-        self.joins.begun(self.raised)
+        (self.raised || self.request.has_waited_for_join()).then(|| Begun {
+            is_raise: self.raised,
+            offer_flag: self.offer_flag.clone(),
+        })
     }
 
-    fn has_raised(&self) -> bool {
-        self.raised || self.joins.has_raised()
+    fn has_join_raised(&self) -> bool {
+        self.offer_flag.as_ref().is_some_and(OfferFlag::is_set)
     }
 
     /// The ask for which the request waits for a lock service, if it does.
@@ -303,7 +315,7 @@ impl<'k> Admission<'k, '_> {
     #[must_use]
     pub fn waits_for_the_store(&self) -> bool {
         self.waits.iter().any(|wait| {
-            let step = wait.fence.active().as_ref().map(|active| active.core.step());
+            let step = wait.fence.active().as_ref().map(|active| active.core().step());
             let name = self.asks[wait.index].name;
             match step {
                 Some(Step::Committing(_)) => self.keeper.doubts.waits_for_gates(name).is_none(),
@@ -312,131 +324,6 @@ impl<'k> Admission<'k, '_> {
                 Some(Step::Draining) | None => false,
             }
         })
-    }
-
-    /// Arrives at all fences under their locks. Returns what the caller has to do for each fence afterwards.
-    fn arrive(&mut self, waker: &Waker) -> Result<(Arrival, SmallVec<[Deferred; 1]>), Early> {
-        let Keeper { fences, raises, .. } = &**self.keeper;
-        let now = self.keeper.clock.now();
-        let mut locked: SmallVec<[_; 1]> = SmallVec::new();
-        for wait in &mut self.waits {
-            let ask = &self.asks[wait.index];
-            wait.fence.door.touch();
-            let mut slot = wait.fence.active();
-            active::open(&mut slot, &wait.fence).is_named(ask.name, ask.format);
-            locked.push((slot, &wait.fence, wait.index, wait.access, &mut wait.waiter));
-        }
-        // A gate alone knows all marks, and a raise joins by itself. So it joins only for an admission.
-        let is_equal = |slot: &Option<Box<ActiveFence>>, index: usize| {
-            let (core, ask) = (&slot.as_deref().expect("opened above").core, &self.asks[index]);
-            let is_below = core.highest().is_none() && fences.floor_refusal(ask, index).is_some();
-            core.compare(ask.claim) == Comparison::Equal && !is_below
-        };
-        if locked
-            .iter()
-            .any(|(slot, fence, ..)| is_away(fence, slot.as_deref()))
-            && (fences.is_one_of_several || locked.iter().all(|(slot, _, index, ..)| is_equal(slot, *index)))
-        {
-            let came_at = *self.came_at.get_or_insert_with(Instant::now);
-            let refused = locked.iter_mut().find_map(|(slot, _, index, ..)| {
-                let active = slot.as_deref_mut().expect("opened above");
-                let refused = active.reading?.refusal(&self.asks[*index], *index, came_at)?;
-                active.refused += 1;
-                Some(refused)
-            });
-            if let Some(refused) = refused {
-                locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));
-                return Err(Early::Refused(refused));
-            }
-            let may_offer = self.asks.len() == 1 && self.permit.is_some() && !self.confirmation.is_needed();
-            let mut early = Early::Away;
-            for (slot, fence, index, access, waiter) in &mut locked {
-                let active = slot.as_deref_mut().expect("opened above");
-                let source = may_offer.then(|| raises.source(self.statement.as_ref(), self.by, *access));
-                let is_operator = self.by == Actor::Operator;
-                if !self
-                    .joins
-                    .note(fence, active, &self.asks[*index], source, is_operator)
-                {
-                    early = Early::Refused(Refused::Unstored);
-                }
-                active.register(waiter, WaiterKind::Waiting, waker);
-            }
-            return Err(early);
-        }
-        let holds = locked
-            .iter()
-            .map(|(_, fence, index, ..)| self.keeper.hold_of_change(fence, self.asks[*index].name));
-        let holds: SmallVec<[Moment; 2]> = holds.collect();
-        let indexes: SmallVec<[usize; 2]> = locked.iter().map(|(_, _, index, ..)| *index).collect();
-        let mut parties: SmallVec<[Party<'_>; 1]> = locked
-            .iter_mut()
-            .map(|(slot, fence, index, ..)| Party {
-                core: &mut slot.as_deref_mut().expect("opened above").core,
-                door: &fence.door,
-                claim: self.asks[*index].claim,
-                max_step: self.asks[*index].max_step,
-                effects: Effects::default(),
-            })
-            .collect();
-        let mut unmarked = parties
-            .iter()
-            .zip(&indexes)
-            .filter(|(party, _)| party.core.highest().is_none());
-        let below = unmarked.find_map(|(_, index)| fences.floor_refusal(&self.asks[*index], *index));
-        let early = below.map(Early::Refused).or_else(|| {
-            let unconfirmed = self.confirmation.needed(&parties, |at| indexes[at]);
-            (!unconfirmed.is_empty()).then_some(Early::Unconfirmed(unconfirmed))
-        });
-        if let Some(early) = early {
-            drop(parties);
-            locked.iter_mut().for_each(|(slot, ..)| active::rest(slot));
-            return Err(early);
-        }
-        let mut arrival = fence::arrive_held(&mut parties, self.permit.is_some(), now, |at| holds[at]);
-        let renames = &self.keeper.renames;
-        let is_held = |at: usize| renames.holds_request(parties[at].door, &self.asks[indexes[at]]);
-        if arrival == Arrival::Admitted && (0..parties.len()).any(is_held) {
-            arrival = match self.permit {
-                Some(_) => Arrival::Waits { raised: false },
-                None => Arrival::Overloaded,
-            };
-        }
-        let is_accepted = matches!(
-            arrival,
-            Arrival::Admitted | Arrival::Waits { .. } | Arrival::Unstored
-        );
-        let effects: SmallVec<[Effects; 1]> = parties.into_iter().map(|party| party.effects).collect();
-        let mut deferred = SmallVec::new();
-        for (at, (slot, fence, index, access, waiter)) in locked.iter_mut().enumerate() {
-            let active = slot.as_deref_mut().expect("opened above");
-            let source = || raises.source(self.statement.as_ref(), self.by, *access);
-            // An arrival wakes others only by a raise.
-            let raised = effects[at].wake.then(source);
-            if raised.is_some() {
-                active.since.get_or_insert(now);
-                active.raised_by.clone_from(&raised);
-            }
-            let has_highest = is_accepted && !self.asks[*index].is_bare();
-            let occupant = (has_highest && fence.door.is_vacant()).then(source);
-            if raised.is_some() || occupant.is_some() || has_highest && *access != Access::Read {
-                fence.set_only_read(*access == Access::Read);
-            }
-            let occupied = occupant.and_then(|source| Some((active.occupy(&fence.door, &source)?, source)));
-            // Before this request registers itself, since it need not wake itself.
-            let mut own = active.defer(effects[at]);
-            (own.raised, own.occupied) = (raised, occupied);
-            deferred.push(own);
-            match arrival {
-                Arrival::Waits { .. } => active.register(waiter, WaiterKind::Waiting, waker),
-                Arrival::Stale { index, .. }
-                | Arrival::Missing { index }
-                | Arrival::StepTooLarge { index, .. } => active.refused += u64::from(index == at),
-                Arrival::Admitted | Arrival::Overloaded | Arrival::Unstored => {}
-            }
-            active::rest(slot);
-        }
-        Ok((arrival, deferred))
     }
 
     /// Frees the place in `wait_limit` and the places in the fences' lists of waiters.
@@ -453,6 +340,50 @@ impl<'k> Admission<'k, '_> {
 impl Drop for Admission<'_, '_> {
     fn drop(&mut self) {
         self.leave();
+    }
+}
+
+/// A [`Wait`] whose fence is locked, and has its active state.
+struct LockedWait<'w, 'k> {
+    slot: MappedMutexGuard<'w, Option<Box<ActiveFence>>>,
+    fence: &'w Fence<'k>,
+    ask: &'w Ask<'w>,
+    access: Access,
+    is_unconfirmed: bool,
+    waiter: &'w mut Option<WaiterId>,
+}
+
+impl LockedWait<'_, '_> {
+    fn as_part<'p>(&'p mut self, keeper: &'p Keeper) -> ArrivalPart<'p, Source, KeeperContext<'p>> {
+        let machine = &mut active::open(&mut self.slot, self.fence).machine;
+        let context = KeeperContext::new(keeper, self.fence, Some(self.ask.name));
+        ArrivalPart {
+            transition: Transition::new(machine, &self.fence.door, context),
+            purpose: self.ask.purpose(),
+            is_unconfirmed: self.is_unconfirmed,
+        }
+    }
+
+    /// Does what needs the lock after an arrival.
+    fn finish(
+        &mut self,
+        keeper: &Keeper,
+        effects: Vec<ResourceEffect<Source>>,
+        outcome: &ArrivalOutcome,
+        waker: &Waker,
+    ) -> Deferred {
+        let active = active::open(&mut self.slot, self.fence);
+        // Before this request registers itself, since it need not wake itself.
+        let deferred = keeper.defer(self.fence, active, effects);
+        let is_holder = outcome.has_accepted_tokens() && !self.ask.is_bare();
+        if deferred.has_raised() || deferred.has_occupied() || is_holder && self.access != Access::Read {
+            self.fence.set_only_read(self.access == Access::Read);
+        }
+        if outcome.has_to_wait() {
+            active.register(self.waiter, WaiterKind::Waiting, waker);
+        }
+        active::rest(&mut self.slot);
+        deferred
     }
 }
 

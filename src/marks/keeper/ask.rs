@@ -1,7 +1,8 @@
 //! What a request presents to the keeper, and why it can be refused.
 
 use crate::base::{Token, TokenFormat};
-use crate::decide::fence::Claim;
+use crate::decide::crew::Purpose;
+use crate::decide::fence::{Arrival, Claim};
 use crate::decide::rules::Missing;
 use crate::observe::{Decision, Decisions};
 
@@ -86,15 +87,16 @@ impl<'a> Ask<'a> {
     /// Why this ask, which is number `index` of its request, is refused if `highest` is the highest token
     /// seen.
     pub(super) fn refusal(&self, index: usize, highest: Token) -> Option<Refused> {
-        match self.claim {
-            Claim::Token(token) if token < highest => Some(Refused::Stale { index, highest }),
-            Claim::Token(token) => {
-                let is_too_large = |max: u64| token.0 - highest.0 > u128::from(max);
-                self.max_step
-                    .is_some_and(is_too_large)
-                    .then_some(Refused::StepTooLarge { index, highest })
-            }
-            Claim::Without { until_fenced } => until_fenced.then_some(Refused::Missing { index }),
+        Refused::of(self.purpose().refusal(index, highest)?, |index| index)
+    }
+
+    /// The ask as the machine takes it.
+    pub(super) fn purpose(&self) -> Purpose {
+        Purpose {
+            claim: self.claim,
+            format: self.format,
+            max_step: self.max_step,
+            offer: None,
         }
     }
 }
@@ -137,4 +139,24 @@ pub enum Refused {
     Unstored,
     /// This instance does not own the fences. Nothing was raised, or the raise ended with the tenure.
     NotOwner,
+}
+
+impl Refused {
+    /// `None` if the arrival is no refusal. `ask_of` gives the ask for the index of a fence.
+    pub(super) fn of(arrival: Arrival, ask_of: impl Fn(usize) -> usize) -> Option<Refused> {
+        Some(match arrival {
+            Arrival::Admitted | Arrival::Waits { .. } => return None,
+            Arrival::Stale { index, highest } => Refused::Stale {
+                index: ask_of(index),
+                highest,
+            },
+            Arrival::Missing { index } => Refused::Missing { index: ask_of(index) },
+            Arrival::StepTooLarge { index, highest } => Refused::StepTooLarge {
+                index: ask_of(index),
+                highest,
+            },
+            Arrival::Overloaded => Refused::Overloaded,
+            Arrival::Unstored => Refused::Unstored,
+        })
+    }
 }

@@ -39,6 +39,18 @@ impl BriefUses {
         self.0.lock().rules = Arc::clone(rules);
     }
 
+    /// The gate has joined a resource. The caller holds the fence's lock.
+    pub(super) fn plan(&self, key: Key, is_brief: bool) {
+        let mut state = self.0.lock();
+        if is_brief {
+            let (since, has_admitted) = (Instant::now(), false);
+            state.uses.insert(key, Use { since, has_admitted });
+            state.stay = state.stay * 63 / 64;
+        } else {
+            state.uses.remove(&key);
+        }
+    }
+
     /// A request has got its flight at this fence.
     pub(super) fn note_admission(&self, fence: &Fence<'_>) {
         if fence.door.is_brief()
@@ -68,27 +80,13 @@ impl BriefUses {
 }
 
 impl Keeper {
-    /// Decides how long the gate stays, before the door opens. `has_raised` says that the new holder is at this gate.
-    /// The caller holds the fence's lock.
-    pub(super) fn choose_stay(&self, fence: &Fence<'_>, name: &str, format: TokenFormat, has_raised: bool) {
-        if !self.fences.is_one_of_several {
-            return;
-        }
-        let uses_many = self.in_use.len() > MANY;
-        let mut state = self.fences.brief.0.lock();
-        let is_brief = has_raised && (uses_many || state.rules.fate(name, format).is_some());
-        fence.door.set_brief(is_brief);
-        if is_brief {
-            let (since, has_admitted) = (Instant::now(), false);
-            state.uses.insert(fence.key(), Use { since, has_admitted });
-            state.stay = state.stay * 63 / 64;
-        } else {
-            state.uses.remove(&fence.key());
-        }
+    /// Whether the gate should leave this resource right after a new holder's requests.
+    pub(super) fn prefers_brief_use(&self, name: &str, format: TokenFormat) -> bool {
+        self.in_use.len() > MANY || self.fences.brief.0.lock().rules.fate(name, format).is_some()
     }
 
     /// Leaves the brief resources that no request uses, and gives the age of the youngest other one. Only the thread
-    /// of [`Keeper::choose_stay`] may call it, so that no fence stops being brief meanwhile.
+    /// of [`BriefUses::plan`] may call it, so that no fence stops being brief meanwhile.
     pub(super) fn end_brief_uses(&self) -> Option<Duration> {
         let (mut over, lasting) = self.fences.brief.look();
         for fence in lasting.into_iter().filter_map(|key| self.fences.at(key)) {

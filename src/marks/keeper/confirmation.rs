@@ -8,7 +8,7 @@ use tokio::sync::oneshot;
 
 use super::ask::{Ask, Refused};
 use super::issuers::Issuers;
-use crate::decide::fence::{Claim, Comparison, Party};
+use crate::decide::fence::Claim;
 
 /// The state of each of the request's asks.
 #[derive(Debug, Default)]
@@ -32,33 +32,13 @@ impl Confirmation {
         }
     }
 
-    /// The asks that have to be confirmed before the request may arrive. `index_of` gives the ask of a party.
-    /// A request that is refused anyway asks nothing.
-    pub fn needed(&self, parties: &[Party<'_>], index_of: impl Fn(usize) -> usize) -> Vec<usize> {
-        let mut needed = Vec::new();
-        for (at, party) in parties.iter().enumerate().take(self.is_unasked.len()) {
-            let is_new = match party.core.compare(party.claim) {
-                Comparison::Stale { .. } | Comparison::Missing => return Vec::new(),
-                Comparison::Raise if party.core.leaps(party.claim, party.max_step).is_some() => {
-                    return Vec::new();
-                }
-                Comparison::Raise => true,
-                Comparison::Equal | Comparison::Pending => party.door.is_vacant(),
-            };
-            if is_new && matches!(party.claim, Claim::Token(_)) && self.is_unasked[index_of(at)] {
-                needed.push(index_of(at));
-            }
-        }
-        needed
+    /// Whether a lock service would have to confirm the token of this ask before a raise.
+    pub fn is_unasked(&self, index: usize) -> bool {
+        self.is_unasked.get(index) == Some(&true)
     }
 
-    /// Whether a raise by this request would have to be confirmed.
-    pub fn is_needed(&self) -> bool {
-        self.is_unasked.contains(&true)
-    }
-
-    pub fn ask(&mut self, asks: &[Ask<'_>], needed: &[usize]) {
-        for &index in needed {
+    pub fn ask(&mut self, asks: &[Ask<'_>], needed: impl Iterator<Item = usize>) {
+        for index in needed {
             if let (Some(issuers), Claim::Token(token)) = (&self.issuers, asks[index].claim) {
                 self.is_unasked[index] = false;
                 self.open.push((index, issuers.confirm(asks[index].name, token)));

@@ -119,7 +119,7 @@ impl Doubts {
 
     /// How long a change of this resource has to wait for lost sessions and for the run before. If it waits, the next
     /// [`Doubts::close_cases`] returns its key.
-    pub(super) fn wait_of_change(&self, key: Key, resource: &str) -> Wait {
+    pub(super) fn wait_of_change(&self, key: Key, resource: &str, now: Instant) -> Wait {
         let unclean_run = self.unclean_run.load();
         if unclean_run.is_none() && !self.has_lost.load(Ordering::SeqCst) {
             return Wait::Over;
@@ -127,7 +127,6 @@ impl Doubts {
         let mut lists = self.lists.lock();
         // Before the findings are read, so that no later one is missed.
         lists.held.insert(key);
-        let now = Instant::now();
         let for_run = unclean_run.as_ref().map_or(Wait::Over, |run| {
             run.wait(self.name_before(resource), &self.cases, now)
         });
@@ -153,12 +152,17 @@ impl Doubts {
 
     /// Whether a lost session keeps the resource from settling, whatever the time is.
     pub(super) fn is_held(&self, key: Key) -> bool {
-        self.has_lost.load(Ordering::SeqCst) && self.lists.lock().lost_at(key).any(|lost| self.outlasts(lost))
+        self.is_held_at(key, Instant::now())
+    }
+
+    pub(super) fn is_held_at(&self, key: Key, now: Instant) -> bool {
+        let outlasts = |lost: &LostSession| self.outlasts(lost, now);
+        self.has_lost.load(Ordering::SeqCst) && self.lists.lock().lost_at(key).any(outlasts)
     }
 
     /// Whether raises still wait for the session, even where the time of its doubts is over.
-    fn outlasts(&self, lost: &LostSession) -> bool {
-        lost.case.wait(&self.cases, Instant::now()) > Wait::Unchecked
+    fn outlasts(&self, lost: &LostSession, now: Instant) -> bool {
+        lost.case.wait(&self.cases, now) > Wait::Unchecked
     }
 }
 
@@ -287,7 +291,7 @@ impl Doubts {
         let now = Instant::now();
         let mut lists = self.lists.lock();
         lists.ends.retain(|end| *end > now);
-        let outlasting = lists.lost.iter().filter(|lost| self.outlasts(lost));
+        let outlasting = lists.lost.iter().filter(|lost| self.outlasts(lost, now));
         let late = outlasting.flat_map(|lost| &lost.ends).filter(|end| **end <= now);
         lists.ends.len() + late.count()
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
 
-use super::active::{self, ActiveFence, Join};
+use super::active::{self, ActiveFence};
 use super::brief::BriefUses;
 use super::fence_ref::{FenceRef, FenceRefs};
 use super::{Ask, Fence, Marks, Refused};
@@ -169,23 +169,24 @@ impl Fences {
     }
 
     pub(crate) fn is_joining(&self, resource: &str) -> bool {
-        let join = self
-            .get(resource)
-            .and_then(|fence| Some(fence.active().as_ref()?.join));
-        join == Some(Join::UnderWay)
+        let fence = self.get(resource);
+        fence.is_some_and(|fence| fence.active().iter().any(|active| active.machine.is_joining()))
     }
 
     /// Whether other gates may have changed the mark of this fence.
     pub(super) fn is_unknown(&self, fence: &Fence<'_>, active: &ActiveFence) -> bool {
-        self.is_one_of_several && active.core.is_away(&fence.door)
+        self.is_one_of_several && active.core().is_away(&fence.door)
     }
 }
 
 /// Whether the gate has to join before anything else can happen at this fence. The caller holds its lock.
 pub(super) fn is_away(fence: &Fence<'_>, active: Option<&ActiveFence>) -> bool {
-    active.map_or_else(|| fence.door.is_away(), |active| active.core.is_away(&fence.door))
+    active.map_or_else(
+        || fence.door.is_away(),
+        |active| active.core().is_away(&fence.door),
+    )
 }
 
 fn highest(fence: &Fence<'_>, active: Option<&ActiveFence>) -> Option<Token> {
-    active.map_or_else(|| fence.door.mark(), |active| active.core.highest())
+    active.map_or_else(|| fence.door.mark(), |active| active.core().highest())
 }

@@ -19,6 +19,7 @@ use super::work::{Counted, Work};
 use crate::base::clock::wall_ms;
 use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::fence::Claim;
+use crate::decide::resource::ResourceEvent;
 use crate::observe::events::{Doubt, Happening, Text};
 
 /// An admitted request that may be sent.
@@ -410,9 +411,7 @@ impl<'k> Flight<'k> {
         for fence_ref in self.fence_refs.iter() {
             let mut slot = fence_ref.fence.active();
             let active = active::open(&mut slot, &fence_ref.fence);
-            let hold = keeper.hold_of(&fence_ref.fence, active);
-            let effects = active.core.doubt(&fence_ref.fence.door, until, now, hold);
-            let deferred = active.defer(effects);
+            let deferred = keeper.handle(&fence_ref.fence, active, ResourceEvent::AnswerLost { until });
             drop(slot);
             keeper.carry_out(&fence_ref.fence, deferred);
         }
@@ -430,7 +429,7 @@ impl<'k> Flight<'k> {
         let slot = fence_ref.fence.active();
         let of_fence = slot
             .as_deref()
-            .and_then(|active| Some((active.name.clone()?, active.format)));
+            .and_then(|active| Some((active.name.clone()?, active.machine.format())));
         drop(slot);
         let named = lost
             .and_then(|lost| (lost.resource)(index))
@@ -472,7 +471,7 @@ fn why_cut(fence_ref: &FenceRef<'_>, at: usize) -> Cut {
     }
     let active = active::open(&mut slot, &fence_ref.fence);
     active.refused += 1;
-    let highest = active.core.highest();
+    let highest = active.core().highest();
     match (fence_ref.claim, highest) {
         (Claim::Token(token), Some(highest)) if token < highest => Cut::Stale { index: at, highest },
         (Claim::Token(_), _) => Cut::Reset,

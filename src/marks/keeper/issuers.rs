@@ -14,6 +14,7 @@ use super::{Keeper, active};
 use crate::base::{Token, TokenFormat};
 use crate::decide::crew::Level;
 use crate::decide::fence::{Claim, Comparison};
+use crate::decide::resource::ResourceEvent;
 use crate::marks::ledger::Presence;
 use crate::observe::events::Actor;
 
@@ -84,6 +85,10 @@ impl CurrentIssuers {
         *self.0.lock() = issuers;
     }
 
+    pub(super) fn must_confirm(&self, resource: &str) -> bool {
+        self.get().is_some_and(|issuers| issuers.must_confirm(resource))
+    }
+
     pub(super) fn note_raise(&self, resource: &str) {
         if let Some(issuers) = self.get() {
             issuers.note_raise(resource);
@@ -141,23 +146,22 @@ impl Keeper {
         if self.fences.is_unknown(&fence, active) {
             return active::rest(&mut slot);
         }
-        let highest = active.core.highest();
+        let highest = active.core().highest();
         let mark = highest.and_then(|highest| news.mark(highest, fence.door.is_vacant()));
-        let Some(mark) = mark.filter(|mark| active.core.compare(Claim::Token(*mark)) == Comparison::Raise)
+        let Some(mark) = mark.filter(|mark| active.core().compare(Claim::Token(*mark)) == Comparison::Raise)
         else {
             if news.is_first && highest.is_some() && news.holder.is_none() {
                 fence.door.set_vacant(true);
             }
             return active::rest(&mut slot);
         };
-        let now = self.clock.now();
-        fence.door.set_vacant(true);
-        active.is_named(resource, format);
-        active.since.get_or_insert(now);
-        active.raised_by = Some(Actor::Watch.into());
-        let hold = self.hold_of_change(&fence, resource);
-        let effects = active.core.raise(&fence.door, mark, now, hold);
-        let deferred = active.defer(effects);
+        active.set_name(resource);
+        let event = ResourceEvent::ShutOut {
+            token: mark,
+            format,
+            origin: Actor::Watch.into(),
+        };
+        let deferred = self.handle(&fence, active, event);
         drop(slot);
         self.raises.remember(key, Actor::Watch.into());
         self.carry_out(&fence, deferred);

@@ -1,135 +1,148 @@
-//! How a fence that is away joins its resource, and how it follows what other gates want.
+//! The way of a join to the ledger and back, and the other calls of a shared ledger to the keeper.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use super::active::{self, ActiveFence, Join, WaiterId, WaiterKind};
+use super::active::{self, WaiterId, WaiterKind};
 use super::fences::is_away;
-use super::raises::Source;
-use super::reading::Reading;
-use super::{Ask, Fence, Keeper, LapseWaiter, Refused};
+use super::raises::{OfferFlag, Source};
+use super::{Fence, Keeper, LapseWaiter, Refused};
 use crate::base::{Token, TokenFormat};
-use crate::decide::crew::{Level, Offer, Purpose, Standing, Want};
-use crate::decide::fence::{Claim, Comparison, Effects, Key};
+use crate::decide::crew::{Level, Want};
+use crate::decide::fence::Key;
 use crate::decide::proof::{Case, CaseRegistry, Finding, NameId};
+use crate::decide::resource::{JoinReply, JoinRequest, LedgerAnswer, OfferOutcome, ResourceEvent};
 use crate::marks::ledger::{CrewReply, Floors, KeeperHandle, Presence, StoreError};
 use crate::observe::events::Actor;
 use crate::observe::paced;
 
-/// The joins that one request waits for.
-#[derive(Debug, Default)]
-pub(super) struct Joins {
-    /// Noted under the fences' locks, and not yet given to the ledger.
-    due: Vec<Request>,
-    has_waited: bool,
-    /// Set if a join has made the request's token the mark.
-    has_raised: Option<Arc<AtomicBool>>,
-}
-
-#[derive(Debug)]
-struct Request {
+/// A join that the ledger has not answered yet.
+struct PendingJoin {
     key: Key,
     name: Arc<str>,
-    purpose: Purpose,
-    /// An operator's token can be compared with any kind of mark.
-    is_operator: bool,
-    offer: Option<(Offer, Source, Arc<AtomicBool>)>,
+    request: JoinRequest<Source>,
+    offer_flag: Option<OfferFlag>,
 }
 
-/// A raise or a join that a request has started.
-#[derive(Debug)]
-pub(crate) struct Begun {
-    is_raise: bool,
-    has_join_raised: Option<Arc<AtomicBool>>,
-}
-
-impl Begun {
-    /// Whether the request's token is known by now to be the first of its kind.
-    pub(crate) fn has_raised(&self) -> bool {
-        self.is_raise || is_set(self.has_join_raised.as_deref())
-    }
-}
-
-impl Joins {
-    pub(super) fn begun(&self, is_raise: bool) -> Option<Begun> {
-        (is_raise || self.has_waited).then(|| Begun {
-            is_raise,
-            has_join_raised: self.has_raised.clone(),
-        })
-    }
-
-    /// Notes a join if the fence needs one. With `source`, it may raise the mark too. False if a join has failed that
-    /// the request has waited for.
-    pub(super) fn note(
-        &mut self,
-        fence: &Fence<'_>,
-        active: &mut ActiveFence,
-        ask: &Ask<'_>,
-        source: Option<Source>,
-        is_operator: bool,
-    ) -> bool {
-        if !active.core.is_away(&fence.door) || active.join == Join::UnderWay {
-            return true;
-        }
-        if active.join == Join::Failed && self.has_waited {
-            return false;
-        }
-        active.join = Join::UnderWay;
-        let offer = match (ask.claim, source) {
-            (Claim::Token(token), Some(source)) => {
-                let level = Level {
-                    token,
-                    format: ask.format,
-                    is_vacant: false,
-                };
-                let max_step = ask.max_step;
-                let has_raised = Arc::clone(self.has_raised.get_or_insert_default());
-                Some((Offer { level, max_step }, source, has_raised))
-            }
-            (Claim::Token(_) | Claim::Without { .. }, _) => None,
+impl Keeper {
+    /// Gives a join to the ledger. The caller holds no lock.
+    pub(super) fn join(
+        self: &Arc<Self>,
+        key: Key,
+        name: Arc<str>,
+        request: JoinRequest<Source>,
+        offer_flag: Option<OfferFlag>,
+    ) {
+        let keeper = Arc::clone(self);
+        let purpose = request.purpose;
+        let join = PendingJoin {
+            key,
+            name: Arc::clone(&name),
+            request,
+            offer_flag,
         };
-        self.due.push(Request {
-            key: fence.key(),
-            name: active.named(),
-            purpose: Purpose {
-                claim: ask.claim,
-                format: ask.format,
-                max_step: ask.max_step,
-                offer: None,
-            },
-            is_operator,
-            offer,
-        });
-        true
-    }
-
-    /// Gives the noted joins to the ledger. The caller holds no lock.
-    pub(super) fn start(&mut self, keeper: &Arc<Keeper>) {
-        self.has_waited = true;
-        if self.due.is_empty() {
-            return;
+        self.fences.let_deletions_pass();
+        match self.ledger.footprint().presence {
+            Presence::Shared(crew) => {
+                let on_reply = move |result: Result<_, _>| keeper.joined(join, result.map(Some));
+                crew.join(name, purpose, Box::new(on_reply));
+            }
+            Presence::Alone(uses) => {
+                let done = move |result: Result<(), _>| keeper.joined(join, result.map(|()| None));
+                uses.join(NameId::of(&name), Box::new(done));
+            }
+            Presence::Unrecorded => unreachable!("a fence is away only if the ledger records uses"),
         }
-        keeper.fences.let_deletions_pass();
-        self.due.drain(..).for_each(|request| keeper.join(request));
     }
 
-    pub(super) fn has_raised(&self) -> bool {
-        is_set(self.has_raised.as_deref())
+    /// Only a shared ledger has a reply.
+    fn joined(self: &Arc<Self>, join: PendingJoin, result: Result<Option<CrewReply>, StoreError>) {
+        let fence = &self
+            .fences
+            .at(join.key)
+            .expect("a fence that joins stays in the table");
+        // A ledger of one gate remembers a failed join too, until the gate leaves.
+        if result.is_ok() || !self.fences.is_one_of_several {
+            self.in_use.add(join.key, &join.name);
+        }
+        let event = ResourceEvent::Joined {
+            answer: self.answer_to(&join, result),
+            may_raise: join.request.has_offer() && self.is_owner() && !self.issuers.must_confirm(&join.name),
+            request: join.request,
+        };
+        let mut slot = fence.active();
+        let active = slot
+            .as_deref_mut()
+            .expect("a fence that joins keeps its active state");
+        let deferred = self.handle(fence, active, event);
+        // Under the lock, because the request reads the flag as soon as it is admitted.
+        if let Some(offer_flag) = join.offer_flag.filter(|_| deferred.has_raised()) {
+            offer_flag.set();
+        }
+        active::rest(&mut slot);
+        drop(slot);
+        self.carry_out(fence, deferred);
+    }
+
+    /// The ledger's result as the machine takes it. A failure goes to the log.
+    fn answer_to(
+        &self,
+        join: &PendingJoin,
+        result: Result<Option<CrewReply>, StoreError>,
+    ) -> LedgerAnswer<JoinReply> {
+        match result {
+            Ok(None) => LedgerAnswer::Done,
+            Ok(Some(reply)) => LedgerAnswer::Shared(self.reply_to(join, &reply)),
+            Err(error) => {
+                log_failure(&join.name, &error);
+                LedgerAnswer::Failed
+            }
+        }
+    }
+
+    fn reply_to(&self, join: &PendingJoin, reply: &CrewReply) -> JoinReply {
+        let mark = reply.standing.mark;
+        let conflict = join.request.conflict_with(mark);
+        if let Some(format) = conflict {
+            log_failure(&join.name, &conflict_error(format, join.request.purpose.format));
+        }
+        let issuers = self
+            .issuers
+            .get()
+            .filter(|_| mark.is_some() && conflict.is_none());
+        JoinReply {
+            standing: reply.standing,
+            asked_at: self.clock.moment(reply.asked_at),
+            offer: OfferOutcome::of(reply.has_raised, reply.has_wanted, reply.before),
+            is_unheld: issuers
+                .inspect(|issuers| issuers.note_raise(&join.name))
+                .is_some_and(|issuers| issuers.is_unheld(&join.name)),
+        }
     }
 }
 
-fn is_set(flag: Option<&AtomicBool>) -> bool {
-    flag.is_some_and(|flag| flag.load(Ordering::Acquire))
+fn conflict_error(of_mark: TokenFormat, of_token: TokenFormat) -> StoreError {
+    StoreError::Failed(format!(
+        "its mark is a token of the format {}, which can't be compared with one of the format {}; give the resource \
+         another name, or reset it",
+        of_mark.as_str(),
+        of_token.as_str()
+    ))
+}
+
+fn log_failure(resource: &str, error: &StoreError) {
+    if !matches!(error, StoreError::NotOwner) {
+        paced!(error, resource, %error, "the use of a resource can't be recorded: its requests get 503");
+    }
 }
 
 /// Waits until a fence has the store's mark, and raises nothing.
 pub(super) struct MarkFetch<'a, 'k> {
     keeper: &'k Arc<Keeper>,
     fence: &'a Fence<'k>,
-    ask: Ask<'a>,
-    joins: Joins,
+    name: &'a str,
+    format: TokenFormat,
     waiter: Option<WaiterId>,
     lapse: Option<LapseWaiter>,
 }
@@ -144,13 +157,8 @@ impl<'a, 'k> MarkFetch<'a, 'k> {
         MarkFetch {
             keeper,
             fence,
-            ask: Ask {
-                name,
-                claim: Claim::Without { until_fenced: false },
-                format,
-                max_step: None,
-            },
-            joins: Joins::default(),
+            name,
+            format,
             waiter: None,
             lapse: keeper.ownership.lapse_waiter(),
         }
@@ -169,13 +177,15 @@ impl<'a, 'k> MarkFetch<'a, 'k> {
             return Poll::Ready(Ok(()));
         }
         let active = active::open(&mut slot, self.fence);
-        active.is_named(self.ask.name, self.ask.format);
-        if !self.joins.note(self.fence, active, &self.ask, None, true) {
+        active.set_name(self.name);
+        if self.waiter.is_some() && active.machine.has_join_failed() {
             return Poll::Ready(Err(Refused::Unstored));
         }
+        let event = ResourceEvent::FetchMark { format: self.format };
+        let deferred = self.keeper.handle(self.fence, active, event);
         active.register(&mut self.waiter, WaiterKind::Waiting, cx.waker());
         drop(slot);
-        self.joins.start(self.keeper);
+        self.keeper.carry_out(self.fence, deferred);
         Poll::Pending
     }
 }
@@ -188,211 +198,15 @@ impl Drop for MarkFetch<'_, '_> {
     }
 }
 
-impl Keeper {
-    fn join(self: &Arc<Self>, mut request: Request) {
-        let (keeper, name) = (Arc::clone(self), Arc::clone(&request.name));
-        match self.ledger.footprint().presence {
-            Presence::Shared(crew) => {
-                request.offer.take_if(|(offer, ..)| {
-                    self.doubts.is_held(request.key) || self.renames.holds(&name, Some(offer.level.token))
-                });
-                let offer = request.offer.as_ref().map(|(offer, ..)| *offer);
-                let purpose = offer.map_or(request.purpose, Purpose::from);
-                let told = move |answer: Result<_, _>| keeper.joined(request, answer.map(Some));
-                crew.join(name, purpose, Box::new(told));
-            }
-            Presence::Alone(uses) => {
-                let done = move |answer: Result<(), _>| keeper.joined(request, answer.map(|()| None));
-                uses.join(NameId::of(&name), Box::new(done));
-            }
-            Presence::Unrecorded => unreachable!("a fence is away only if the ledger records uses"),
-        }
-    }
-
-    /// The ledger's answer to a join. Only a shared ledger tells a standing.
-    fn joined(self: &Arc<Self>, request: Request, answer: Result<Option<CrewReply>, StoreError>) {
-        let Request {
-            key,
-            name,
-            purpose,
-            is_operator,
-            mut offer,
-        } = request;
-        let has_token = matches!(purpose.claim, Claim::Token(_));
-        let format = (has_token && !is_operator).then_some(purpose.format);
-        let fence = &self
-            .fences
-            .at(key)
-            .expect("a fence that joins stays in the table");
-        // A ledger of one gate remembers a failed join too, until the gate leaves.
-        if answer.is_ok() || !self.fences.is_one_of_several {
-            self.in_use.add(key, &name);
-        }
-        let answer = answer.and_then(|told| self.check_kind(told, &name, format));
-        let is_marked = matches!(&answer, Ok(Some(told)) if told.standing.mark.is_some());
-        let issuers = self.issuers.get().filter(|_| is_marked);
-        let is_unheld = issuers
-            .inspect(|issuers| issuers.note_raise(&name))
-            .is_some_and(|issuers| issuers.is_unheld(&name));
-        let mut slot = fence.active();
-        let active = slot
-            .as_deref_mut()
-            .expect("a fence that joins keeps its active state");
-        let (mut effects, mut raise, remembered) = (Effects::default(), None, active.core.mark());
-        let mut wanter = None;
-        active.join = if answer.is_ok() { Join::Over } else { Join::Failed };
-        match &answer {
-            // A raise has overtaken the join.
-            Ok(_) if !active.core.is_away(&fence.door) => {}
-            Ok(None) => {
-                let mark = remembered.map(|token| Level {
-                    token,
-                    format: active.format,
-                    is_vacant: false,
-                });
-                let (is_joined, want) = (true, None);
-                active.note_standing(
-                    &fence.door,
-                    &Standing {
-                        is_joined,
-                        mark,
-                        want,
-                    },
-                );
-                active.core.learn(&fence.door, remembered, true);
-            }
-            Ok(Some(CrewReply {
-                standing,
-                asked_at,
-                has_raised,
-                has_wanted,
-                before,
-            })) => {
-                active.raised_by = None;
-                fence.door.set_vacant(is_unheld && !has_raised);
-                active.note_standing(&fence.door, standing);
-                self.choose_stay(fence, &name, active.format, *has_raised);
-                let mark = standing.mark.map(|mark| mark.token);
-                active.core.learn(&fence.door, mark, standing.is_joined);
-                if let Some(want) = standing.want {
-                    effects = self.follow(fence, active, want);
-                } else if !standing.is_joined {
-                    let highest = mark.or_else(|| self.fences.floor_over(&name, purpose.format));
-                    active.reading = highest.map(|highest| Reading::new(highest, purpose.format, *asked_at));
-                }
-                wanter = offer.take_if(|_| *has_wanted).map(|(_, source, has_raised)| {
-                    fence.set_only_read(source.raiser.read);
-                    has_raised.store(true, Ordering::Release);
-                    source
-                });
-                active.raised_by.clone_from(&wanter);
-                if !has_raised
-                    && offer
-                        .as_ref()
-                        .is_some_and(|(offer, ..)| Some(offer.level.token) == mark)
-                {
-                    self.fences.brief.note_return();
-                }
-                raise = Some(*before).zip(offer.take_if(|_| *has_raised));
-                if let Some((_, (_, source, has_raised))) = &raise {
-                    fence.set_only_read(source.raiser.read);
-                    has_raised.store(true, Ordering::Release);
-                } else if mark != remembered {
-                    self.raises.forget(key);
-                }
-            }
-            Err(_) => {}
-        }
-        // They stay registered, which keeps the outcome for them.
-        let waiting: Vec<Waker> = active.wakers(WaiterKind::Waiting).collect();
-        let deferred = active.defer(effects);
-        active::rest(&mut slot);
-        drop(slot);
-        if let Some((before, (offer, source, _))) = raise {
-            self.raises.tell_raise(key, &name, offer.level, before, source);
-        }
-        if let Some(source) = wanter {
-            self.raises.remember(key, source);
-        }
-        if let Err(error) = &answer
-            && !matches!(error, StoreError::NotOwner)
-        {
-            paced!(error, resource = &*name, %error, "the use of a resource can't be recorded: its requests get 503");
-        }
-        self.carry_out(fence, deferred);
-        // Another user or a new floor was in the way. A pipeline's commands would else raise their marks one by one.
-        if let Some((Offer { level, max_step }, source, has_raised)) = offer {
-            let ask = Ask {
-                name: &name,
-                claim: Claim::Token(level.token),
-                format: level.format,
-                max_step,
-            };
-            has_raised.fetch_or(self.raise_for(ask, source), Ordering::AcqRel);
-        }
-        waiting.into_iter().for_each(Waker::wake);
-    }
-
-    /// Fails a join that has found a mark which the request's token can't be compared with. The fence stays away.
-    fn check_kind(
-        &self,
-        told: Option<CrewReply>,
-        name: &str,
-        format: Option<TokenFormat>,
-    ) -> Result<Option<CrewReply>, StoreError> {
-        let mark = told.and_then(|told| told.standing.mark);
-        let Some((mark, format)) = mark
-            .zip(format)
-            .filter(|(mark, format)| !mark.format.same_kind(*format))
-        else {
-            return Ok(told);
-        };
-        if let Presence::Shared(crew) = self.ledger.footprint().presence {
-            crew.leave(NameId::of(name));
-        }
-        Err(StoreError::Failed(format!(
-            "its mark is a token of the format {}, which can't be compared with one of the format {}; give the resource \
-             another name, or reset it",
-            mark.format.as_str(),
-            format.as_str()
-        )))
-    }
-
-    /// Shuts the fence for another gate's change. The ledger hears of it when the fence has drained.
-    fn follow(&self, fence: &Fence<'_>, active: &mut ActiveFence, want: Want) -> Effects {
-        let (now, hold) = (self.clock.now(), self.hold_of_change(fence, &active.named()));
-        let (level, effects) = match want {
-            Want::Raise(level) if active.core.compare(Claim::Token(level.token)) == Comparison::Raise => {
-                (level, active.core.raise(&fence.door, level.token, now, hold))
-            }
-            Want::Reset(level, _) if !active.core.is_resetting() => {
-                (level, active.core.reset(&fence.door, level.token, now, hold))
-            }
-            Want::Raise(_) | Want::Reset(..) => return Effects::default(),
-        };
-        fence.door.set_vacant(level.is_vacant);
-        fence.set_only_read(false);
-        active.since.get_or_insert(now);
-        active.raised_by = None;
-        self.raises.forget(fence.key());
-        effects
-    }
-}
-
 impl KeeperHandle for Keeper {
     fn wanted(self: Arc<Self>, name: &str, want: Want) {
         let Some(fence) = self.fences.get(name) else {
             return;
         };
         let mut slot = fence.active();
-        if is_away(&fence, slot.as_deref()) {
-            return;
-        }
         let active = active::open(&mut slot, &fence);
-        let (Want::Raise(level) | Want::Reset(level, _)) = want;
-        active.is_named(name, level.format);
-        let effects = self.follow(&fence, active, want);
-        let deferred = active.defer(effects);
+        active.set_name(name);
+        let deferred = self.handle(&fence, active, ResourceEvent::Wanted(want));
         active::rest(&mut slot);
         drop(slot);
         self.carry_out(&fence, deferred);

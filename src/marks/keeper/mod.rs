@@ -1,11 +1,14 @@
 //! The async shell around the fences. Only this module calls the transitions of the fences and the ledger.
 //!
+//! The machine in [`crate::decide::resource`] decides, and this module has its mutexes, wakers, timers, ledger and
+//! metrics. `transition.rs` gives the machine an event, and `effects.rs` carries out what comes back.
+//!
 //! Each field of the [`Keeper`] owns one kind of state with its locks. The keeper itself has the steps that need
 //! several of them, such as the transitions. A gate gets a [`Flight`] from [`Keeper::quick`] or
 //! [`Keeper::admit`], and the flight then commits, settles, or leaves a doubt.
 //!
 //! Locks: a request takes the mutexes of its fences in the order of their keys. It holds them for a few dozen
-//! instructions, and never during an await or a call into the ledger or the table.
+//! instructions, and never during an await, a call into the table, or a call into the ledger that can wait or call back.
 
 mod active;
 mod admission;
@@ -13,8 +16,8 @@ mod ask;
 mod brief;
 mod confirmation;
 mod current;
-mod deferred;
 mod doubts;
+mod effects;
 mod fence_ref;
 mod fences;
 mod flight;
@@ -25,9 +28,9 @@ mod joining;
 mod observed;
 mod operator;
 mod ownership;
+mod persisting;
 mod quick;
 mod raises;
-mod reading;
 mod recent;
 mod renames;
 mod retirement;
@@ -38,6 +41,7 @@ mod sweeper;
 mod tests;
 mod timer;
 mod token_order;
+mod transition;
 mod work;
 
 use std::sync::Arc;
@@ -47,10 +51,10 @@ use parking_lot::Mutex;
 use smallvec::SmallVec;
 
 use self::active::{ActiveFence, WaiterKind};
+pub(crate) use self::admission::Begun;
 pub use self::admission::{Admission, Admitted, WaitLimit};
 pub use self::ask::{Ask, Refused};
 pub use self::current::CurrentKeeper;
-use self::deferred::{Deferred, UnstoredRaises};
 pub(crate) use self::doubts::Awaited;
 use self::doubts::Doubts;
 use self::fences::Fences;
@@ -59,12 +63,12 @@ use self::floors::FloorWriter;
 use self::in_use::InUse;
 use self::issuers::CurrentIssuers;
 pub use self::issuers::{Issuers, LockNews};
-pub(crate) use self::joining::Begun;
 pub use self::observed::OBSERVED_MAX;
 pub use self::operator::{FenceView, OperatorError, Page, Reset};
 pub use self::ownership::LapseWaiter;
 pub use self::ownership::LapseWaiter as Place; // its name in the first release
 use self::ownership::Ownership;
+use self::persisting::UnstoredRaises;
 pub(crate) use self::raises::Access;
 use self::raises::RaiseLog;
 use self::recent::Recent;

@@ -9,10 +9,10 @@ use tokio::sync::oneshot;
 use super::active::{PendingReset, WaiterKind};
 use super::fences::{Fences, is_away};
 use super::joining::MarkFetch;
-use super::reading::Reading;
 use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
 use crate::base::{Clock, Token, TokenFormat};
 use crate::decide::fence::{Claim, Step};
+use crate::decide::resource::{CachedMark, ResourceEvent};
 use crate::marks::ledger::{Audit, AuditEntry, Floor, Mark, StoreError};
 use crate::observe::events::Actor;
 
@@ -151,7 +151,7 @@ impl Keeper {
     pub fn waiting(&self, limit: usize) -> Vec<FenceView> {
         let mut names = BTreeSet::new();
         self.fences.table.each_active(|_, active| {
-            if active.core.step() != Step::Open && names.len() < limit {
+            if active.core().step() != Step::Open && names.len() < limit {
                 names.extend(active.name.clone());
             }
         });
@@ -248,16 +248,15 @@ impl Keeper {
             if self.fences.is_unknown(&fence, active) {
                 continue;
             }
-            if active.core.is_resetting() {
+            if active.core().is_resetting() {
                 return Err(OperatorError::ResetUnderWay);
             }
-            let before = active.core.highest();
+            let before = active.core().highest();
             if expected.is_some() && before != expected {
                 active::rest(&mut slot);
                 return Ok(before);
             }
-            active.is_named(&order.resource, order.format);
-            active.format = order.format;
+            active.set_name(&order.resource);
             let from = before.map_or_else(String::new, |t| order.was.show(t).to_string());
             let audit = Audit {
                 from,
@@ -265,12 +264,11 @@ impl Keeper {
                 by: order.by,
             };
             active.reset = Some(PendingReset { audit, done });
-            let now = self.clock.now();
-            active.since.get_or_insert(now);
-            fence.door.set_vacant(false);
-            let hold = self.hold_of_change(&fence, &order.resource);
-            let effects = active.core.reset(&fence.door, order.token, now, hold);
-            break (before, active.defer(effects));
+            let event = ResourceEvent::Reset {
+                token: order.token,
+                format: order.format,
+            };
+            break (before, self.handle(&fence, active, event));
         };
         self.issuers.note_raise(&order.resource);
         self.carry_out(&fence, deferred);
@@ -279,7 +277,7 @@ impl Keeper {
             () = poll_fn(|cx| place.poll_lapsed(cx)) => return Err(OperatorError::NotOwner),
         }
         if self.fences.is_one_of_several {
-            tokio::time::sleep(Reading::LIFE).await;
+            tokio::time::sleep(CachedMark::TTL).await;
         }
         Ok(before)
     }
@@ -294,7 +292,7 @@ impl Keeper {
     ) -> Result<Token, StoreError> {
         let before = self.floor_writer.reset(&self.fences, floor, token, reason, by)?;
         if self.fences.is_one_of_several {
-            std::thread::sleep(Reading::LIFE);
+            std::thread::sleep(CachedMark::TTL);
         }
         Ok(before)
     }
@@ -387,14 +385,14 @@ impl Fences {
         let slot = fence.active();
         if let Some(active) = slot.as_deref() {
             if !self.is_unknown(&fence, active) {
-                view.highest = active.core.highest();
-                view.mark = active.core.mark();
+                view.highest = active.core().highest();
+                view.mark = active.core().mark();
             }
             if mark.is_none() {
-                view.format = active.format;
+                view.format = active.machine.format();
             }
             view.in_flight += active.count(WaiterKind::Uncommitted) as u64;
-            view.in_doubt = active.core.in_doubt(clock.now()) as u64;
+            view.in_doubt = active.core().in_doubt(clock.now()) as u64;
             view.waiting = active.count(WaiterKind::Waiting) as u64;
             view.refused = active.refused;
         }

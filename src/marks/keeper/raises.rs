@@ -2,16 +2,17 @@
 //! of older holders. No decision depends on it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::Ask;
 use super::recent::Recent;
 use crate::base::clock::wall_ms;
 use crate::base::{Token, TokenFormat};
 use crate::decide::crew::Level;
 use crate::decide::fence::Key;
+use crate::decide::resource::FinishedRaise;
 use crate::marks::ledger::Audit;
 use crate::observe::events::{Actor, Happening, LastRaise, Raise, Text};
 use crate::observe::recent::Cause;
@@ -58,6 +59,20 @@ impl From<Actor> for Source {
     }
 }
 
+/// Tells a request that the offer of its join has become a raise. The join goes on without the request.
+#[derive(Clone, Debug, Default)]
+pub(super) struct OfferFlag(Arc<AtomicBool>);
+
+impl OfferFlag {
+    pub(super) fn set(&self) {
+        self.0.store(true, Ordering::Release);
+    }
+
+    pub(super) fn is_set(&self) -> bool {
+        self.0.load(Ordering::Acquire)
+    }
+}
+
 /// Reports raises and resets, and remembers a bounded number of raises.
 pub(super) struct RaiseLog {
     latest: Mutex<Recent<(LastRaise, Raiser)>>,
@@ -100,10 +115,31 @@ impl RaiseLog {
 
     /// Reports a new holder whose token equals the mark that the watch has set. It needs no raise, but the
     /// log and the page have to know of it.
-    pub(super) fn tell_occupied(&self, key: Key, ask: &Ask<'_>, token: Token, source: &Source) {
+    pub(super) fn tell_occupied(
+        &self,
+        key: Key,
+        name: &str,
+        token: Token,
+        format: TokenFormat,
+        source: &Source,
+    ) {
         self.remember(key, source.clone());
-        let raise = undrained(ask.name, token, ask.format, Some(token), source.by);
+        let raise = undrained(name, token, format, Some(token), source.by);
         self.metrics.raise_by(raise, &source.raiser);
+    }
+
+    /// Reports a raise that has become durable after its drain.
+    pub(super) fn tell_done(&self, name: &str, format: TokenFormat, done: &FinishedRaise<Source>) {
+        let raise = Raise {
+            resource: name,
+            token: done.token,
+            before: done.before,
+            highest: done.highest,
+            format,
+            drained: done.drained,
+            by: done.origin.by,
+        };
+        self.metrics.raise_by(raise, &done.origin.raiser);
     }
 
     /// Reports a raise that has needed no drain at this gate.

@@ -21,10 +21,9 @@ use parking_lot::Mutex;
 
 use self::link::{Link, NewName, has_requests};
 use super::active::WaiterKind;
-use super::ask::Ask;
 use super::{Fence, Keeper};
 use crate::base::Token;
-use crate::decide::fence::{Claim, Door, Key};
+use crate::decide::fence::Key;
 use crate::decide::rules::Rename;
 use crate::marks::ledger::StoreError;
 
@@ -67,13 +66,6 @@ impl RenameHolds {
             }
         }
         waits
-    }
-
-    /// Whether a request has to wait although its token is the mark. The caller holds the lock of the door's fence.
-    pub(super) fn holds_request(&self, door: &Door, ask: &Ask<'_>) -> bool {
-        // Several links can lead to one fence, so none of them knows when the last one has ended.
-        door.set_linked(door.is_linked() && self.holds(ask.name, None));
-        door.is_linked() && matches!(ask.claim, Claim::Token(token) if self.holds(ask.name, Some(token)))
     }
 
     fn change(&self, edit: impl FnOnce(&mut Vec<Arc<Mutex<Holds>>>)) {
@@ -153,7 +145,7 @@ impl Linking {
         for entry in self.keeper.fences.table.entries() {
             let slot = entry.active();
             let active = slot.as_deref();
-            let has_doubts = active.is_some_and(|active| !active.core.is_at_rest());
+            let has_doubts = active.is_some_and(|active| !active.core().is_at_rest());
             if has_requests(&entry.door, active) || has_doubts || self.keeper.doubts.is_held(entry.key()) {
                 unsettled.insert(entry.key(), active.and_then(|active| active.name.clone()));
             }

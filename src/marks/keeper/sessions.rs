@@ -13,6 +13,7 @@ use super::doubts::LostSession;
 use crate::base::Moment;
 use crate::decide::fence::Key;
 use crate::decide::proof::{Case, CaseRegistry, Finding, Reach, Session};
+use crate::decide::resource::ResourceEvent;
 use crate::marks::ledger::{Presence, StoreError};
 
 /// A session that may carry fenced writes of one keeper.
@@ -153,9 +154,8 @@ impl Keeper {
     pub(crate) fn close_cases(self: &Arc<Self>) {
         let held = self.doubts.close_cases(|key, until| {
             if let Some(fence) = self.fences.at(key) {
-                self.transition(&fence, |core, now, hold| {
-                    core.prove(&fence.door, self.clock.moment(until), now, hold)
-                });
+                let until = self.clock.moment(until);
+                self.transition(&fence, ResourceEvent::DoubtProven { until });
             }
         });
         for fence in held.into_iter().filter_map(|key| self.fences.at(key)) {

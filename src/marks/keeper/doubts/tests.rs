@@ -44,7 +44,7 @@ fn nothing_is_proven(_: Key, _: Instant) {
 #[test]
 fn nothing_waits_without_a_doubt() {
     let doubts = doubts(Instant::now(), Duration::ZERO);
-    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Over);
+    assert_eq!(doubts.wait_of_change(key(1), "a", Instant::now()), Wait::Over);
     assert_eq!(doubts.awaited(key(1), "a"), None);
     assert_eq!(doubts.settles_in(), Duration::ZERO);
     assert!(doubts.close_cases(nothing_is_proven).is_empty());
@@ -64,10 +64,13 @@ fn a_lost_session_holds_only_the_fences_of_its_writes() {
     let doubts = doubts(Instant::now(), Duration::ZERO);
     let until = Instant::now() + HOUR;
     lose(&doubts, key(1), until);
-    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Until(until));
+    assert_eq!(
+        doubts.wait_of_change(key(1), "a", Instant::now()),
+        Wait::Until(until)
+    );
     assert_eq!(doubts.awaited(key(1), "a").unwrap().0, Awaited::Session);
     assert!(doubts.is_held(key(1)));
-    assert_eq!(doubts.wait_of_change(key(2), "b"), Wait::Over);
+    assert_eq!(doubts.wait_of_change(key(2), "b", Instant::now()), Wait::Over);
     assert!(!doubts.is_held(key(2)));
 }
 
@@ -80,7 +83,7 @@ fn a_session_that_is_seen_alive_outlasts_its_time() {
 
     case.note(Finding::Alive, Instant::now());
     doubts.close_cases(nothing_is_proven);
-    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Proof);
+    assert_eq!(doubts.wait_of_change(key(1), "a", Instant::now()), Wait::Proof);
     assert_eq!(doubts.count(), 1);
     assert!(doubts.is_held(key(1)));
 }
@@ -97,20 +100,23 @@ fn proof_ends_only_the_doubts_of_its_session() {
     doubts.close_cases(|key, end| proven.borrow_mut().push((key, end)));
     assert_eq!(proven.into_inner(), [(key(1), until)]);
     assert_eq!(doubts.count(), 1);
-    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Until(until));
+    assert_eq!(
+        doubts.wait_of_change(key(1), "a", Instant::now()),
+        Wait::Until(until)
+    );
 }
 
 #[test]
 fn proof_returns_the_waiting_fence_and_is_given_without_the_lock() {
     let doubts = doubts(Instant::now(), Duration::ZERO);
     let case = lose(&doubts, key(1), Instant::now() + HOUR);
-    doubts.wait_of_change(key(1), "a");
+    doubts.wait_of_change(key(1), "a", Instant::now());
     assert!(doubts.has_open_cases());
 
     case.note(Finding::Gone, Instant::now());
     let held = doubts.close_cases(|_, _| assert!(!doubts.lists.is_locked()));
     assert_eq!(held, HashSet::from([key(1)]));
-    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Over);
+    assert_eq!(doubts.wait_of_change(key(1), "a", Instant::now()), Wait::Over);
     assert!(!doubts.has_open_cases());
 }
 
@@ -123,6 +129,12 @@ fn after_a_crash_the_longer_wait_counts() {
 
     lose(&doubts, key(1), begun + HOUR / 2);
     lose(&doubts, key(2), begun + HOUR * 2);
-    assert_eq!(doubts.wait_of_change(key(1), "a"), Wait::Until(begun + HOUR));
-    assert_eq!(doubts.wait_of_change(key(2), "b"), Wait::Until(begun + HOUR * 2));
+    assert_eq!(
+        doubts.wait_of_change(key(1), "a", Instant::now()),
+        Wait::Until(begun + HOUR)
+    );
+    assert_eq!(
+        doubts.wait_of_change(key(2), "b", Instant::now()),
+        Wait::Until(begun + HOUR * 2)
+    );
 }

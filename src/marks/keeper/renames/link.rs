@@ -83,10 +83,10 @@ impl<'k> Link<'k> {
         let slot = self.old.active();
         let (door, active) = (&self.old.door, slot.as_deref());
         let has_requests = has_old_work && has_requests(door, active);
-        let has_doubts = active.is_some_and(|active| active.core.in_doubt(self.keeper.clock.now()) > 0)
+        let has_doubts = active.is_some_and(|active| active.core().in_doubt(self.keeper.clock.now()) > 0)
             || self.keeper.doubts.is_held(self.old.key());
         self.token = match active {
-            Some(active) if door.committed() == 0 && !has_doubts => active.core.highest(),
+            Some(active) if door.committed() == 0 && !has_doubts => active.core().highest(),
             Some(_) | None => door.mark(),
         };
         drop(slot);
@@ -140,9 +140,9 @@ impl<'k> Link<'k> {
         self.interrupt_at = Some(now + INTERRUPT_AGAIN_AFTER);
         let mut slot = self.old.active();
         self.old.door.interrupt();
-        let wakers = slot.as_deref_mut().map(ActiveFence::take_wakers);
+        let wakers: Vec<Waker> = slot.iter_mut().flat_map(|active| active.take_wakers()).collect();
         drop(slot);
-        wakers.into_iter().flatten().for_each(Waker::wake);
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 

@@ -1,0 +1,94 @@
+//! What comes out of the machine: commands for the ledger, wake-ups, timers, and notifications.
+
+use std::time::Duration;
+
+use crate::base::{Moment, Token, TokenFormat};
+use crate::decide::crew::{Level, Own, Purpose};
+use crate::decide::fence::Claim;
+
+/// Something that the shell has to do. The commands of one transition go to the ledger in their order.
+#[derive(Debug)]
+pub(crate) enum ResourceEffect<O> {
+    /// Ask the ledger to record a use. Answer with [`super::ResourceEvent::Joined`].
+    Join(JoinRequest<O>),
+    /// Ask the ledger to delete the use that a join has just recorded. Do so before the next event.
+    Leave,
+    /// Tell the other gates of a higher token that can't go to the ledger yet.
+    Announce(Level),
+    /// The fence has drained, so ask the ledger to end the change. `None` means that the change is another gate's.
+    /// Answer with [`super::ResourceEvent::Durable`].
+    Persist(Option<Own>),
+    /// Wake and unregister all requests and sessions. A request that still waits registers again.
+    WakeAll,
+    /// Wake the requests that wait for their admission. They stay registered, so the machine keeps the outcome of the
+    /// join for them.
+    WakeWaiting,
+    /// Send [`super::ResourceEvent::Advance`] at this moment.
+    SetTimer(Moment),
+    /// The operator's reset to this token is durable.
+    ResetDone(Token),
+    /// The gate has joined. If the use is brief, leave right after the new holder's requests.
+    PlanStay {
+        is_brief: bool,
+    },
+    Notify(Notification<O>),
+}
+
+/// News for logs, metrics and the texts of refusals. No decision about a request depends on it.
+#[derive(Debug)]
+pub(crate) enum Notification<O> {
+    /// A token was refused at this fence.
+    Refused,
+    /// A request at this gate has brought a higher token.
+    RaiseBegun(O),
+    /// A raise that began at this gate is durable.
+    RaiseDone(FinishedRaise<O>),
+    /// A join has raised the mark, so no drain was needed.
+    RaisedByJoin {
+        level: Level,
+        before: Option<Token>,
+        origin: O,
+    },
+    /// The highest token came to another gate.
+    RaisedElsewhere,
+    /// A holder has come to a vacant fence. `mark` is `None` if a pending raise will name the holder.
+    Occupied { mark: Option<Token>, origin: O },
+    /// A join has found its own offer as the mark, so the holder has come back.
+    HolderReturned,
+    /// The door has opened after a change that took this long.
+    Drained(Duration),
+}
+
+/// The details of [`Notification::RaiseDone`].
+#[derive(Debug)]
+pub(crate) struct FinishedRaise<O> {
+    pub(crate) token: Token,
+    pub(crate) before: Option<Token>,
+    /// Higher than `token` if another raise follows.
+    pub(crate) highest: Option<Token>,
+    pub(crate) drained: Duration,
+    pub(crate) origin: O,
+}
+
+/// One join. The shell keeps it until the ledger answers.
+#[derive(Clone, Hash, Debug)]
+pub(crate) struct JoinRequest<O> {
+    pub(crate) purpose: Purpose,
+    /// An operator's token can be compared with any kind of mark.
+    pub(super) is_operator: bool,
+    /// The origin of the offer, if `purpose` has one.
+    pub(super) offered_by: Option<O>,
+}
+
+impl<O> JoinRequest<O> {
+    pub(crate) fn has_offer(&self) -> bool {
+        self.offered_by.is_some()
+    }
+
+    /// The format of this mark, if the request's token can't be compared with it.
+    pub(crate) fn conflict_with(&self, mark: Option<Level>) -> Option<TokenFormat> {
+        let is_compared = matches!(self.purpose.claim, Claim::Token(_)) && !self.is_operator;
+        let format = mark?.format;
+        (is_compared && !format.same_kind(self.purpose.format)).then_some(format)
+    }
+}

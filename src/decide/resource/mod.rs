@@ -1,0 +1,157 @@
+//! The state machine of one resource at one gate. It decides when the gate joins the resource, what a change of the
+//! mark asks of the ledger, and what the ledger's answers and the wants of other gates mean.
+//!
+//! An event and one `now` go in, and a list of [`ResourceEffect`]s comes out. The machine has no lock, clock or waker.
+//! Two shells run it: `marks/keeper/` in the gate, and `tests/models/crew/keeper.rs` in the model.
+//!
+//! | file | has |
+//! | --- | --- |
+//! | `event.rs`, `effect.rs` | what goes in, and what comes out |
+//! | `arrival.rs` | a request arrives at all its fences at once |
+//! | `join.rs` | the gate joins the resource |
+//! | `change.rs` | a raise or a reset goes to the ledger, and the answer comes back |
+//! | `cached_mark.rs` | refusals without a join |
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
+
+mod arrival;
+mod cached_mark;
+mod change;
+mod effect;
+mod event;
+mod join;
+
+pub(crate) use self::arrival::{ArrivalOutcome, ArrivalPart, ArrivingRequest, arrive};
+pub(crate) use self::cached_mark::CachedMark;
+pub(crate) use self::effect::{FinishedRaise, JoinRequest, Notification, ResourceEffect};
+pub(crate) use self::event::{JoinReply, LedgerAnswer, OfferOutcome, ResourceContext, ResourceEvent};
+use crate::base::{Moment, TokenFormat};
+use crate::decide::fence::{Core, Door};
+
+/// The state of one resource that its [`Door`] does not hold.
+///
+/// `O` is the *origin* of a token: what the shell wants to remember of the request that brought it. The machine only
+/// passes it on.
+#[derive(Clone, Hash, Debug)]
+pub(crate) struct ResourceMachine<O> {
+    core: Core,
+    /// From the first event that names a format, or from an operator's reset.
+    format: Option<TokenFormat>,
+    join: JoinState,
+    /// What the last join has read, if it has recorded no use.
+    cached_mark: Option<CachedMark>,
+    /// The gate has joined a resource that has no mark. Only this state keeps such a fence in the table.
+    is_joined_without_mark: bool,
+    /// The origin of the highest token. `None` if it came to another gate.
+    raised_by: Option<O>,
+    /// The same for the token that is on its way to the ledger.
+    storing_for: Option<O>,
+    /// An operator has ordered the pending reset at this gate.
+    has_own_reset: bool,
+    /// When the pending change began.
+    draining_since: Option<Moment>,
+}
+
+/// The latest attempt to join the resource.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum JoinState {
+    Idle,
+    Pending,
+    Failed,
+}
+
+impl<O> ResourceMachine<O> {
+    /// The machine of a fence that is at rest.
+    pub(crate) fn new(door: &Door) -> Self {
+        ResourceMachine {
+            core: Core::at_rest(door),
+            format: None,
+            join: JoinState::Idle,
+            cached_mark: None,
+            is_joined_without_mark: false,
+            raised_by: None,
+            storing_for: None,
+            has_own_reset: false,
+            draining_since: None,
+        }
+    }
+
+    /// The tokens, the pending change and the doubts. Only a [`Transition`] changes them.
+    pub(crate) fn core(&self) -> &Core {
+        &self.core
+    }
+
+    /// How the resource's tokens are written. Without any news of that, they count as integers.
+    pub(crate) fn format(&self) -> TokenFormat {
+        self.format.unwrap_or(TokenFormat::Integer)
+    }
+
+    pub(crate) fn is_joining(&self) -> bool {
+        self.join == JoinState::Pending
+    }
+
+    pub(crate) fn has_join_failed(&self) -> bool {
+        self.join == JoinState::Failed
+    }
+
+    /// Whether no change, doubt or join is pending. Only then the gate may leave the resource.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.core.is_at_rest() && !self.is_joining()
+    }
+
+    /// Whether [`ResourceMachine::new`] can replace this machine, once no request waits here.
+    pub(crate) fn can_be_dropped(&self) -> bool {
+        self.is_idle() && !self.is_joined_without_mark && self.cached_mark.is_none()
+    }
+}
+
+/// One step of one machine. The shell holds the fence's lock for as long as this value lives.
+pub(crate) struct Transition<'a, O, C> {
+    machine: &'a mut ResourceMachine<O>,
+    door: &'a Door,
+    context: C,
+    effects: Vec<ResourceEffect<O>>,
+}
+
+impl<'a, O: Clone, C: ResourceContext> Transition<'a, O, C> {
+    pub(crate) fn new(machine: &'a mut ResourceMachine<O>, door: &'a Door, context: C) -> Self {
+        Transition {
+            machine,
+            door,
+            context,
+            effects: Vec::new(),
+        }
+    }
+
+    /// Takes one event. A request goes to [`arrive`] instead, because it can need several resources.
+    pub(crate) fn handle(mut self, event: ResourceEvent<O>, now: Moment) -> Vec<ResourceEffect<O>> {
+        match event {
+            ResourceEvent::Advance => self.advance(now),
+            ResourceEvent::AnswerLost { until } => self.add_doubt(until, now),
+            ResourceEvent::DoubtProven { until } => self.remove_doubt(until, now),
+            ResourceEvent::FetchMark { format } => self.fetch_mark(format, now),
+            ResourceEvent::Joined {
+                request,
+                answer,
+                may_raise,
+            } => self.joined(request, answer, may_raise, now),
+            ResourceEvent::Wanted(want) => self.wanted(want, now),
+            ResourceEvent::Reset { token, format } => self.reset(token, format, now),
+            ResourceEvent::ShutOut {
+                token,
+                format,
+                origin,
+            } => self.shut_out(token, format, origin, now),
+            ResourceEvent::Durable(answer) => self.durable(answer, now),
+        }
+        self.effects
+    }
+
+    fn is_away(&self) -> bool {
+        self.machine.core.is_away(self.door)
+    }
+
+    fn notify(&mut self, notification: Notification<O>) {
+        self.effects.push(ResourceEffect::Notify(notification));
+    }
+}

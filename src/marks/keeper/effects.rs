@@ -1,0 +1,206 @@
+//! Carries out what the machine asks for. Some effects need the fence's lock, and the others must wait for its release.
+
+use std::sync::Arc;
+use std::task::Waker;
+
+use super::active::{ActiveFence, WaiterKind};
+use super::raises::{OfferFlag, Source};
+use super::{Fence, Keeper};
+use crate::base::{Moment, TokenFormat};
+use crate::decide::crew::Own;
+use crate::decide::fence::Key;
+use crate::decide::proof::NameId;
+use crate::decide::resource::{Notification, ResourceEffect};
+use crate::marks::ledger::{Audit, Presence};
+
+/// The effects of one transition, and what they need of the fence's state after its lock is released.
+#[must_use]
+pub(super) struct Deferred {
+    effects: Vec<ResourceEffect<Source>>,
+    wakers: Vec<Waker>,
+    name: Option<Arc<str>>,
+    format: TokenFormat,
+    /// The audit entry of the reset that goes to the ledger, or that has become durable.
+    audit: Option<Box<Audit>>,
+    offer_flag: Option<OfferFlag>,
+}
+
+impl Deferred {
+    /// Whether a request at this gate has brought a higher token.
+    pub(super) fn has_raised(&self) -> bool {
+        self.notifications().any(|notification| {
+            matches!(
+                notification,
+                Notification::RaiseBegun(_) | Notification::RaisedByJoin { .. }
+            )
+        })
+    }
+
+    /// Whether a holder has come to a vacant fence.
+    pub(super) fn has_occupied(&self) -> bool {
+        self.notifications()
+            .any(|notification| matches!(notification, Notification::Occupied { .. }))
+    }
+
+    /// If there is a join with an offer, it will report to `flag`. The flag is made for the first such join.
+    pub(super) fn report_offer_to(&mut self, flag: &mut Option<OfferFlag>) {
+        let mut effects = self.effects.iter();
+        if effects.any(|effect| matches!(effect, ResourceEffect::Join(request) if request.has_offer())) {
+            self.offer_flag = Some(flag.get_or_insert_default().clone());
+        }
+    }
+
+    fn notifications(&self) -> impl Iterator<Item = &Notification<Source>> {
+        self.effects.iter().filter_map(|effect| match effect {
+            ResourceEffect::Notify(notification) => Some(notification),
+            _ => None,
+        })
+    }
+
+    fn name(&self) -> &Arc<str> {
+        self.name
+            .as_ref()
+            .expect("a fence gets its name before it joins, or is raised or reset")
+    }
+}
+
+// ---- under the fence's lock
+
+impl Keeper {
+    /// Does the part of the effects that must come before the fence's next transition.
+    pub(super) fn defer(
+        &self,
+        fence: &Fence<'_>,
+        active: &mut ActiveFence,
+        effects: Vec<ResourceEffect<Source>>,
+    ) -> Deferred {
+        let mut deferred = Deferred {
+            name: (!effects.is_empty()).then(|| active.name.clone()).flatten(),
+            format: active.machine.format(),
+            effects: Vec::new(),
+            wakers: Vec::new(),
+            audit: None,
+            offer_flag: None,
+        };
+        for effect in &effects {
+            match effect {
+                ResourceEffect::WakeAll => deferred.wakers.extend(active.take_wakers()),
+                ResourceEffect::WakeWaiting => deferred.wakers.extend(active.wakers(WaiterKind::Waiting)),
+                ResourceEffect::Leave => self.leave_at_once(deferred.name()),
+                ResourceEffect::PlanStay { is_brief } => self.fences.brief.plan(fence.key(), *is_brief),
+                ResourceEffect::Persist(Some(Own::Reset(_))) => {
+                    deferred.audit = active.reset.as_ref().map(|reset| Box::new(reset.audit.clone()));
+                }
+                ResourceEffect::ResetDone(_) => {
+                    fence.set_only_read(false);
+                    deferred.audit = active.finish_reset().map(Box::new);
+                }
+                ResourceEffect::Notify(notification) => self.note_at_fence(fence, active, notification),
+                ResourceEffect::Join(_)
+                | ResourceEffect::Announce(_)
+                | ResourceEffect::Persist(_)
+                | ResourceEffect::SetTimer(_) => {}
+            }
+        }
+        deferred.effects = effects;
+        deferred
+    }
+
+    /// This only puts a command into a queue. After the lock, it could overtake the next join, and delete that one's use.
+    fn leave_at_once(&self, name: &str) {
+        if let Presence::Shared(crew) = self.ledger.footprint().presence {
+            crew.leave(NameId::of(name));
+        }
+    }
+
+    fn note_at_fence(
+        &self,
+        fence: &Fence<'_>,
+        active: &mut ActiveFence,
+        notification: &Notification<Source>,
+    ) {
+        match notification {
+            Notification::Refused => active.refused += 1,
+            Notification::RaiseBegun(origin)
+            | Notification::RaisedByJoin { origin, .. }
+            | Notification::Occupied { origin, .. } => fence.set_only_read(origin.raiser.read),
+            Notification::RaisedElsewhere => {
+                fence.set_only_read(false);
+                self.raises.forget(fence.key());
+            }
+            Notification::HolderReturned => self.fences.brief.note_return(),
+            Notification::RaiseDone(_) | Notification::Drained(_) => {}
+        }
+    }
+}
+
+// ---- after the lock
+
+impl Keeper {
+    /// Does the rest. The caller holds no lock.
+    pub(super) fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, mut deferred: Deferred) {
+        let key = fence.key();
+        // Before the wake-ups, so that the log has a raise before its first request.
+        for effect in &deferred.effects {
+            self.report_effect(key, effect, &deferred);
+        }
+        std::mem::take(&mut deferred.wakers)
+            .into_iter()
+            .for_each(Waker::wake);
+        for effect in std::mem::take(&mut deferred.effects) {
+            match effect {
+                // Only a finding or the end of a link ends a wait without a time.
+                ResourceEffect::SetTimer(Moment::NEVER) => {}
+                ResourceEffect::SetTimer(at) => self.timer.at(at, key),
+                ResourceEffect::Join(request) => {
+                    let offer_flag = deferred.offer_flag.take();
+                    self.join(key, Arc::clone(deferred.name()), request, offer_flag);
+                }
+                ResourceEffect::Announce(level) => self.announce(deferred.name(), level),
+                ResourceEffect::Persist(own) => {
+                    let audit = deferred.audit.take_if(|_| matches!(own, Some(Own::Reset(_))));
+                    self.persist(key, Arc::clone(deferred.name()), own, audit.map(|audit| *audit));
+                }
+                ResourceEffect::Leave
+                | ResourceEffect::WakeAll
+                | ResourceEffect::WakeWaiting
+                | ResourceEffect::ResetDone(_)
+                | ResourceEffect::PlanStay { .. }
+                | ResourceEffect::Notify(_) => {}
+            }
+        }
+    }
+
+    /// Tells the log, the metrics and the lock services.
+    fn report_effect(&self, key: Key, effect: &ResourceEffect<Source>, deferred: &Deferred) {
+        let raises = &self.raises;
+        let notification = match (effect, &deferred.audit) {
+            (ResourceEffect::Notify(notification), _) => notification,
+            (ResourceEffect::ResetDone(token), Some(audit)) => {
+                return raises.tell_reset(deferred.name(), *token, deferred.format, audit);
+            }
+            _ => return,
+        };
+        match notification {
+            Notification::RaiseBegun(origin) => {
+                raises.remember(key, origin.clone());
+                self.issuers.note_raise(deferred.name());
+            }
+            Notification::RaiseDone(raise) => raises.tell_done(deferred.name(), deferred.format, raise),
+            Notification::RaisedByJoin {
+                level,
+                before,
+                origin,
+            } => raises.tell_raise(key, deferred.name(), *level, *before, origin.clone()),
+            Notification::Occupied {
+                mark: Some(mark),
+                origin,
+            } => raises.tell_occupied(key, deferred.name(), *mark, deferred.format, origin),
+            Notification::Drained(time) => self.metrics.drain_seconds.observe(*time),
+            Notification::Occupied { mark: None, .. }
+            | Notification::Refused
+            | Notification::RaisedElsewhere
+            | Notification::HolderReturned => {}
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Calls the machine of [`crate::decide::resource`]: locks the fence, reads the clock once, and answers its questions.
+
+use std::sync::Arc;
+
+use super::active::{self, ActiveFence};
+use super::effects::Deferred;
+use super::raises::Source;
+use super::{Fence, Keeper};
+use crate::base::{Moment, Token, TokenFormat};
+use crate::decide::fence::Key;
+use crate::decide::proof::Wait;
+use crate::decide::resource::{ResourceContext, ResourceEvent, Transition};
+
+impl Keeper {
+    /// Lets a fence go on, if it can: its timer has ended, or the last flight that it waited for.
+    pub(super) fn advance(self: &Arc<Self>, fence: &Fence<'_>) {
+        self.transition(fence, ResourceEvent::Advance);
+    }
+
+    /// Gives an event to a fence, unless that is at rest. The caller holds no lock.
+    pub(super) fn transition(self: &Arc<Self>, fence: &Fence<'_>, event: ResourceEvent<Source>) {
+        let mut slot = fence.active();
+        let Some(active) = slot.as_deref_mut() else { return };
+        let deferred = self.handle(fence, active, event);
+        active::rest(&mut slot);
+        drop(slot);
+        self.carry_out(fence, deferred);
+    }
+
+    /// The same for a caller that holds the fence's lock. It calls [`Keeper::carry_out`] after unlocking.
+    pub(super) fn handle(
+        &self,
+        fence: &Fence<'_>,
+        active: &mut ActiveFence,
+        event: ResourceEvent<Source>,
+    ) -> Deferred {
+        let context = KeeperContext::new(self, fence, active.name.as_deref());
+        let transition = Transition::new(&mut active.machine, &fence.door, context);
+        let effects = transition.handle(event, self.clock.now());
+        self.defer(fence, active, effects)
+    }
+}
+
+/// What the keeper knows about one resource. Its methods run under the fence's lock.
+pub(super) struct KeeperContext<'a> {
+    keeper: &'a Keeper,
+    key: Key,
+    name: Option<&'a str>,
+}
+
+impl<'a> KeeperContext<'a> {
+    pub(super) fn new(keeper: &'a Keeper, fence: &Fence<'_>, name: Option<&'a str>) -> Self {
+        let key = fence.key();
+        KeeperContext { keeper, key, name }
+    }
+
+    fn name(&self) -> &str {
+        self.name
+            .expect("a fence gets its name before it joins, or is raised or reset")
+    }
+}
+
+impl ResourceContext for KeeperContext<'_> {
+    fn is_shared(&self) -> bool {
+        self.keeper.fences.is_one_of_several
+    }
+
+    fn floor(&self, format: TokenFormat) -> Option<Token> {
+        self.keeper.fences.floor_over(self.name(), format)
+    }
+
+    fn hold(&self, token: Option<Token>, now: Moment) -> Moment {
+        let Keeper { doubts, clock, .. } = self.keeper;
+        if self.waits_for_rename(token) {
+            return Moment::NEVER;
+        }
+        match doubts.wait_of_change(self.key, self.name(), clock.instant(now)) {
+            Wait::Over | Wait::Unchecked => Moment::default(),
+            Wait::Until(until) => clock.moment(until),
+            Wait::Proof => Moment::NEVER,
+        }
+    }
+
+    fn waits_for_rename(&self, token: Option<Token>) -> bool {
+        self.keeper.renames.holds(self.name(), token)
+    }
+
+    fn has_lost_session(&self, now: Moment) -> bool {
+        let Keeper { doubts, clock, .. } = self.keeper;
+        doubts.is_held_at(self.key, clock.instant(now))
+    }
+
+    fn prefers_brief_use(&self, format: TokenFormat) -> bool {
+        self.keeper.prefers_brief_use(self.name(), format)
+    }
+}
