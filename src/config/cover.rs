@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use super::{Places, Reader};
-
 /// The names in `upstream.proof_covers`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cover(Vec<String>);
@@ -14,14 +12,6 @@ impl Cover {
 
     pub(crate) fn new(names: &[String]) -> Cover {
         Cover(names.to_vec())
-    }
-
-    /// The names that were read in this map. It serves sections whose released struct can't get another field.
-    pub(crate) fn read_in(reader: &Reader, upstream: &Places) -> Vec<String> {
-        let path = upstream.path("proof_covers");
-        let read = reader.shown.iter().rfind(|(known, _)| *known == path);
-        let names = read.and_then(|(_, list)| list.as_array()).into_iter().flatten();
-        names.filter_map(|name| Some(name.as_str()?.to_owned())).collect()
     }
 
     /// Why the end of a session proves nothing at a server with these parts. `None` if all of them are covered.

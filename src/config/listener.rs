@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::across::check_across;
+use super::added::AddedSettings;
 use super::client::Access;
 use super::common::Common;
 use super::kinds::Optional;
@@ -73,8 +74,7 @@ pub struct Listener {
     pub(crate) access: Access,
     /// What the `version` of its configuration means.
     pub(crate) behaviour: Behaviour,
-    /// The key of its configuration, which all listeners share.
-    pub(crate) max_pipeline_bytes: usize,
+    pub(crate) added: AddedSettings,
     /// The role with which the gate logs in to S3. The server renews its keys.
     pub(crate) role: Option<Arc<Role>>,
     /// The warnings about its whole configuration, for the admin address.
@@ -237,7 +237,7 @@ impl ListenerKeys {
             own_password: reader.own_password.take(),
             access: reader.access.clone(),
             behaviour: reader.behaviour,
-            max_pipeline_bytes: reader.max_pipeline_bytes,
+            added: reader.added.clone(),
             all_warnings: OnceLock::new(),
             session_keys: OnceLock::new(),
             common: Arc::clone(&reader.common),
@@ -329,6 +329,7 @@ pub(super) fn read<S>(
     let entry = root.entry("listeners")?;
     let item = Item::new(&entry.node, entry.at, "listeners".to_owned());
     let entries = reader.entries(&item, "a list")?;
+    let added_at_top = reader.added.clone();
     let mut listeners = Vec::new();
     for item in &entries {
         if reader.problems.is_cut() {
@@ -337,6 +338,7 @@ pub(super) fn read<S>(
         listeners.extend(read_one(reader, item, protocols));
         reader.protocols.present = None;
         reader.url_tls = UrlTls::default();
+        reader.added.clone_from(&added_at_top);
     }
     check_names(reader, &listeners);
     check_addresses(reader, &listeners, admin);

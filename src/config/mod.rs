@@ -10,6 +10,7 @@
 
 mod access;
 mod across;
+mod added;
 mod client;
 mod common;
 mod cover;
@@ -98,6 +99,7 @@ pub(crate) use self::store_folder::missed_marks;
 pub(crate) use self::units::means_the_same;
 pub(crate) use self::version::Behaviour;
 
+use self::added::AddedSettings;
 use self::hint::Protocols;
 use self::process::ProcessKeys;
 use crate::base::encoding::Encoding;
@@ -122,7 +124,8 @@ pub struct Config<S> {
     pub locks: Vec<LockService>,
     /// At least one.
     pub listeners: Vec<Configured<S>>,
-    /// Each value with its path, as `listeners[0].bind`. Defaults are filled in, and secrets are left out.
+    /// Each value with its path, as `listeners[0].bind`. Defaults are filled in, and secrets are left out. It is for
+    /// display, and for finding the keys that a reload changes.
     pub shown: Vec<(String, Json)>,
 }
 
@@ -142,18 +145,17 @@ impl<S> Config<S> {
 
     /// Whether `store.active` is `all`.
     pub(crate) fn are_all_active(&self) -> bool {
-        self.text_of("store.active") == Some("all")
+        self.added().is_some_and(|added| added.are_all_active)
     }
 
     /// `store.id`.
     pub(crate) fn marks_id(&self) -> Option<&str> {
-        self.text_of("store.id")
+        self.added()?.marks_id.as_deref()
     }
 
-    /// For keys that have no field, because the released types can't grow.
-    fn text_of(&self, path: &str) -> Option<&str> {
-        let (_, value) = self.shown.iter().find(|(key, _)| key == path)?;
-        value.as_str()
+    /// Each listener has the settings of the whole configuration.
+    fn added(&self) -> Option<&AddedSettings> {
+        self.listeners.first().map(|one| &one.listener.added)
     }
 
     /// The fences of all rules, whatever protocol they are for.
@@ -278,7 +280,7 @@ fn read_root<S>(
     let entries = keys.as_ref().and_then(|keys| keys.locks.as_deref());
     reader.guards = locks::guards(entries.unwrap_or_default());
     reader.behaviour = keys.as_ref().map(|keys| keys.version).unwrap_or_default();
-    reader.max_pipeline_bytes = keys.as_ref().map_or(0, |keys| keys.max_pipeline_bytes);
+    reader.added.max_pipeline_bytes = keys.as_ref().map_or(0, |keys| keys.max_pipeline_bytes);
     let listeners = listener::read(reader, &map, protocols, admin);
     let (keys, listeners) = (keys?, listeners?);
     unasked::check(reader, &listeners);

@@ -136,6 +136,7 @@ impl AdminKeys {
                 );
             }
         }
+        reader.added.has_open_reads = self.open_reads;
         Some(Admin {
             bind: self.bind,
             tls,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 
+use super::added::AddedSettings;
 use super::client::Access;
 use super::expressions::Expressions;
 use super::findings::{Errors, Warnings};
@@ -131,8 +132,8 @@ pub struct Reader {
     pub(super) guards: Arc<Guards>,
     /// What `version` means. It is read before the listeners too.
     pub(crate) behaviour: Behaviour,
-    /// So is this key.
-    pub(super) max_pipeline_bytes: usize,
+    /// Those of the whole configuration, and of the listener that is being read.
+    pub(crate) added: AddedSettings,
     pub(super) common: Arc<super::Common>,
     /// Each value with its path.
     pub(super) shown: Vec<(String, Json)>,

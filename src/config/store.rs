@@ -161,6 +161,7 @@ impl StoreKeys {
     fn check(self, reader: &mut Reader) -> Option<Store> {
         self.check_kind(reader, OF_FILE, StoreKind::File, "file");
         self.check_kind(reader, OF_ETCD, StoreKind::Etcd, "etcd");
+        reader.added.marks_id.clone_from(&self.id);
         match self.kind {
             StoreKind::File => {
                 store_folder::choose(reader, &self.places, self.path).map(|path| Store::File { path })
@@ -189,8 +190,7 @@ impl StoreKeys {
     }
 
     fn etcd(self, reader: &mut Reader) -> Option<EtcdStore> {
-        // `Config::are_all_active` reads it from the shown values.
-        let (Active::One | Active::All) = self.active;
+        reader.added.are_all_active = self.active == Active::All;
         let endpoints = self.endpoints(reader)?;
         let user = self.user(reader)?;
         let tls = match &self.tls {

@@ -86,9 +86,11 @@ impl Admin {
 }
 
 fn router(admin: Admin) -> Router {
+    let gates = admin.gates.load_full();
+    let has_open_reads = gates.iter().any(|(listener, _)| listener.added.has_open_reads);
     let guard = Guard {
         token: admin.token.clone(),
-        has_open_reads: admin.effective.load().json["admin"]["open_reads"] == true,
+        has_open_reads,
         secure: admin.tls.is_some(),
     };
     page::routes()

@@ -22,7 +22,9 @@ use crate::wire::resp::{BULK_BYTES_MAX, ProtocolError, WORDS_MAX, write_command,
 /// Takes what the client has sent. False if there was nothing to take.
 pub(super) async fn take_commands(relay: &mut Relay<'_>, judge: &mut Judge) -> Result<bool, End> {
     let mut moved = !relay.is_ending && relay.client.read();
-    relay.pending.widen(relay.env.gate.listener.max_pipeline_bytes);
+    relay
+        .pending
+        .widen(relay.env.gate.listener.added.max_pipeline_bytes);
     while may_take(relay) {
         let took = match relay.client.input.progress {
             Progress::Commands if relay.is_stopped() => {
@@ -38,7 +40,9 @@ pub(super) async fn take_commands(relay: &mut Relay<'_>, judge: &mut Judge) -> R
         if !took || relay.waits_for_new_rules() {
             break;
         }
-        relay.pending.widen(relay.env.gate.listener.max_pipeline_bytes);
+        relay
+            .pending
+            .widen(relay.env.gate.listener.added.max_pipeline_bytes);
     }
     // Its `EXEC` has not come with it, or was refused.
     relay.server.release_multi();

@@ -50,7 +50,7 @@ fn begin(relay: &mut Relay<'_>, error: &ErrorReply) -> u64 {
         warn,
         listener = relay.env.listener(),
         client = %relay.env.peer.ip,
-        max_pipeline_bytes = relay.env.gate.listener.max_pipeline_bytes,
+        max_pipeline_bytes = relay.env.gate.listener.added.max_pipeline_bytes,
         "commands of clients that read no replies have filled max_pipeline_bytes; the connection that holds most ends"
     );
     if relay.client.input.progress != Progress::Streaming {
@@ -63,7 +63,7 @@ fn begin(relay: &mut Relay<'_>, error: &ErrorReply) -> u64 {
 }
 
 fn detail(relay: &Relay<'_>) -> String {
-    let mib = relay.env.gate.listener.max_pipeline_bytes >> 20;
+    let mib = relay.env.gate.listener.added.max_pipeline_bytes >> 20;
     format!(
         "commands of clients that read no replies have filled max_pipeline_bytes ({mib}MiB), so this one was not sent; \
          send shorter pipelines, or raise that key"

@@ -97,14 +97,14 @@ impl Dialect for Mysql {
 
     fn check(reader: &mut Reader, keys: MysqlKeys) -> Option<Configured<Settings<Options>>> {
         let MysqlServerKeys {
-            places,
             server,
             username,
             password_file,
+            ..
         } = keys.upstream;
         let password = server.own_password(reader, password_file.as_deref());
         let killer = username.map(|user| Killer::new(user, password, &server));
-        let proof_covers = Cover::read_in(reader, &places);
+        let proof_covers = reader.added.proof_covers.clone();
         sql::check(
             reader,
             (&keys.listener, &server, &keys.session),

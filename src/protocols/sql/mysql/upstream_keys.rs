@@ -15,8 +15,8 @@ section! {
 }
 
 impl MysqlUpstreamKeys {
-    /// The listener's check gets `proof_covers` from the reader.
-    fn check(self, _: &mut Reader) -> Option<MysqlServerKeys> {
+    fn check(self, reader: &mut Reader) -> Option<MysqlServerKeys> {
+        reader.added.proof_covers = self.proof_covers.unwrap_or_default();
         Some(self.keys)
     }
 }

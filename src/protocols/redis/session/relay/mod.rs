@@ -154,7 +154,7 @@ impl<'a> Relay<'a> {
         let mut moved = self.send_requests();
         moved |= self.take_replies()?;
         moved |= self.give_replies()?;
-        let budget = self.env.gate.listener.max_pipeline_bytes;
+        let budget = self.env.gate.listener.added.max_pipeline_bytes;
         moved |= self.client.read_ahead(budget, self.is_ending);
         if let Some(spare) = self.server.spare {
             self.release_spare(spare)?;

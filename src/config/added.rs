@@ -1,0 +1,18 @@
+//! The settings that have no field in a released struct. Callers can build or match those structs whole, so they can't
+//! grow. A new key puts its value here, and nothing reads it back from the JSON that is kept for display.
+
+/// A section's `check` sets its fields in [`super::Reader`]. Each listener gets a copy, with the keys of the whole
+/// configuration and with its own.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AddedSettings {
+    /// Whether `store.active` is `all`.
+    pub(super) are_all_active: bool,
+    /// `store.id`.
+    pub(super) marks_id: Option<String>,
+    /// `admin.open_reads`.
+    pub(crate) has_open_reads: bool,
+    /// `max_pipeline_bytes`.
+    pub(crate) max_pipeline_bytes: usize,
+    /// `upstream.proof_covers` of a MySQL listener.
+    pub(crate) proof_covers: Vec<String>,
+}
