@@ -47,7 +47,7 @@
 //! 10 gate/upstream/            connections to the store. Sending needs a `&Flight`
 //!  9 marks/                    the marks of a running gate
 //!    marks/watcher/            follows and asks the lock services of the configuration
-//!  8 marks/keeper/             the async shell around the fences. Nothing else changes a fence or writes a mark
+//!  8 marks/keeper/             the async shell around `decide/resource/`. Nothing else changes a fence or writes a mark
 //!  7 marks/ledger/             where marks are durable: in a file, in etcd or in memory
 //!  6 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
 //!    setup/                    the steps of `init`, `verify` and `bypass`; one trait, with a folder for each store
@@ -103,6 +103,7 @@
 //! - *want*: a raise or a reset that is recorded in the shared ledger, and waits until the other gates have left the resource.
 //! - *offer*: a token that comes with a join. If it is higher than the mark, it becomes the mark, or a want if the
 //!   change has to wait.
+//! - *cached mark*: a mark that a join has read without recording a use. It refuses stale tokens for a moment.
 //! - *standing*: the shared ledger's answer to a join or a change: whether the gate has joined, the mark, and any want that
 //!   has kept the gate out.
 //! - *memo*: a list that is stored beside the marks.

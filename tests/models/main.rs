@@ -6,16 +6,32 @@ mod fence;
 mod forgetting;
 mod ownership;
 mod paused;
-/// The source itself, because the model needs what is not public.
-#[path = "../../src/decide/crew/mod.rs"]
+mod sightings;
+
+/// The gate's own source files, because the model of several gates needs what is not public. `.ci/models` skips their
+/// unit tests, which run with the library.
+#[path = "../../src/decide"]
 #[allow(
     dead_code,
     unused_imports,
     unreachable_pub,
     reason = "the gate's shell uses more of it"
 )]
-mod protocol;
-mod sightings;
+mod decide {
+    pub mod crew;
+    pub mod fence;
+    pub mod resource;
 
-// For the paths in `protocol`.
-use fencegate::{base, decide};
+    pub use fencegate::decide::owner;
+}
+
+/// For the paths in those files.
+mod base {
+    pub use fencegate::base::*;
+
+    pub mod atomic {
+        pub use std::thread::yield_now;
+
+        pub use fencegate::base::atomic::*;
+    }
+}

@@ -61,7 +61,7 @@ pub(crate) struct JoinReply {
 }
 
 /// What a join has done with its offer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) enum OfferOutcome {
     /// Nothing, or the join had no offer.
     Unused,

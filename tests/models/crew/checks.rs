@@ -1,6 +1,6 @@
 //! The rules that must hold.
 
-use fencegate::decide::fence::Step;
+use crate::decide::fence::Step;
 
 use super::world::{Phase, State};
 
@@ -18,6 +18,14 @@ pub enum Rule {
     ResetOnce,
     /// A gate that only refuses requests for a resource never uses it, so nobody waits for it after its crash.
     NoUseToRefuse,
+    /// A single gate has a record of its use for as long as a write can take effect.
+    UseIsRecorded,
+    /// A request that needs a lock service's confirmation raises nothing before it.
+    ConfirmedFirst,
+    /// A token that is too far above all others never becomes the mark.
+    MaxStep,
+    /// A cached mark refuses only what the store would have refused a moment ago.
+    RefusalsAreFresh,
     /// No assertion of the gate's code fails.
     Assertions,
     /// From each state, all that waits can finish. That needs no new request, and no gate has to become idle.
@@ -28,19 +36,23 @@ pub enum Rule {
 
 impl Rule {
     /// The rules that one step can break.
-    pub const OF_STEPS: [Rule; 7] = [
+    pub const OF_STEPS: [Rule; 11] = [
         Rule::Promise,
         Rule::AdmitsTheMark,
         Rule::MarksRise,
         Rule::Hold,
         Rule::ResetOnce,
         Rule::NoUseToRefuse,
+        Rule::UseIsRecorded,
+        Rule::ConfirmedFirst,
+        Rule::MaxStep,
+        Rule::RefusalsAreFresh,
         Rule::Assertions,
     ];
 
     /// Its bit in [`State::broken`].
-    pub fn bit(self) -> u8 {
-        1 << self as u8
+    pub fn bit(self) -> u16 {
+        1 << self as u16
     }
 }
 
@@ -58,12 +70,21 @@ impl State {
         })
     }
 
+    /// Whether the first gate uses each resource that a write can still change.
+    pub fn has_uses_for_writes(&self) -> bool {
+        self.flights.iter().all(|flight| {
+            let mut writes = flight.may_land.iter().zip(&self.store.resources);
+            writes.all(|(rank, resource)| rank.is_none() || resource.users[0])
+        })
+    }
+
     /// Whether no request, raise or reset waits.
     pub fn is_quiet(&self) -> bool {
-        let mut places = self.gates.iter().flat_map(|gate| &gate.places);
+        let places = self.gates.iter().flat_map(|gate| &gate.places);
+        let mut machines = places.map(|place| &place.fence.machine);
         self.flights.iter().all(|flight| flight.phase != Phase::Waiting)
             && self.orders.iter().all(|order| order.phase != Phase::Waiting)
-            && places.all(|place| place.fence.core.step() == Step::Open && !place.fence.is_joining)
+            && machines.all(|machine| machine.core().step() == Step::Open && !machine.is_joining())
     }
 
     /// Whether the store has only marks, and the gates have no seats.

@@ -1,6 +1,6 @@
 //! Cases that no rule of the search covers.
 
-use crate::protocol::{Act, Around, Own, Plan, Seat, View, Want};
+use crate::decide::crew::{Act, Around, Own, Plan, Seat, View, Want};
 use fencegate::base::Token;
 use fencegate::decide::owner::Revision;
 

@@ -1,22 +1,24 @@
 //! Model checks of `store.active: all`: up to three gates share two resources.
 //!
-//! The model has no copy of the protocol. `shell.rs` drives the real `Seat` of `src/decide/crew`, `keeper.rs` calls the
-//! real [`fencegate::decide::fence`], and `store.rs` carries out the seats' acts. Gates crash, are paused, or are retired
+//! The model has no copy of the protocol. `keeper.rs` and `requests.rs` drive the real machine of `src/decide/resource`,
+//! `shell.rs` drives the real `Seat` of `src/decide/crew`, and `store.rs` carries out the seats' acts. Gates crash, are paused, or are retired
 //! although they run. Answers of the backend and of the store get lost, and transactions and news come late.
 //! `checks.rs` has the rules. Each mistake in `mutants.rs` must break one of them.
 //!
 //! All states of small worlds are explored, and random walks go through large ones. `FENCEGATE_LONG=1` does more of
 //! both, and `FENCEGATE_SEED` chooses other walks.
 //!
-//! The model leaves out the gap between a request's admission and its commit point (see `../fence`), the speed of
-//! clocks (see `../ownership`), the waking of requests, vacant marks and `max_step`.
+//! `contributing/testing.md` lists what the model only imitates, and what it leaves out.
 
+mod alone;
 mod checks;
 mod found;
 mod keeper;
 mod lost;
 mod mutants;
 mod outside;
+mod refusals;
+mod requests;
 mod retiring;
 mod search;
 mod shell;
@@ -30,7 +32,7 @@ use std::time::Instant;
 use checks::Rule;
 use mutants::Mutant;
 use search::{Coverage, Random, Violation};
-use world::{Request, World};
+use world::World;
 
 fn is_long_run() -> bool {
     std::env::var_os("FENCEGATE_LONG").is_some_and(|value| value == "1")
@@ -49,10 +51,12 @@ fn explore(worlds: Vec<(&str, World)>) {
                 println!("{name}: {states} states, {steps} steps, {:.1?}", start.elapsed());
                 // Gates that refuse everything would keep all other rules.
                 let count = admitted.count_ones() as usize;
-                let is_stale =
-                    |request: &&Request| request.claimed().any(|(at, claim)| world.is_stale(at, claim));
+                let refused = world
+                    .requests
+                    .iter()
+                    .filter(|request| world.never_admits(request));
                 assert_eq!(
-                    count + world.requests.iter().filter(is_stale).count(),
+                    count + refused.count(),
                     world.requests.len(),
                     "{name}: a request never gets through"
                 );
@@ -284,4 +288,55 @@ fn a_raise_that_never_ends_and_a_key_that_stays_are_found() {
         ],
     );
     must_find(&worlds::orphan(), &[(Mutant::OrphansStay, Rule::NothingIsLeft)]);
+}
+
+#[test]
+fn a_request_or_a_raise_that_nothing_wakes_is_found() {
+    must_find(
+        &worlds::without_offers(worlds::three_holders()),
+        &[
+            (Mutant::NoWakeUpAfterAJoin, Rule::Finishes),
+            (Mutant::NoWakeUpAfterAChange, Rule::Finishes),
+        ],
+    );
+    must_find(&worlds::late_transactions(), &[(Mutant::NoTimer, Rule::Finishes)]);
+    must_find(&worlds::first_token(), &[(Mutant::NoTimer, Rule::Finishes)]);
+    must_find(
+        &worlds::another_kind(),
+        &[(Mutant::StaysAfterAConflict, Rule::Finishes)],
+    );
+}
+
+#[test]
+fn a_refusal_that_is_too_old_and_a_raise_that_is_not_allowed_are_found() {
+    must_find(
+        &worlds::refusal_and_reset(),
+        &[(Mutant::KeepsACachedMark, Rule::RefusalsAreFresh)],
+    );
+    must_find(
+        &worlds::bounded_steps(),
+        &[
+            (Mutant::KeepsACachedMark, Rule::RefusalsAreFresh),
+            (Mutant::IgnoresMaxStep, Rule::MaxStep),
+        ],
+    );
+    must_find(
+        &worlds::without_offers(worlds::three_holders()),
+        &[(Mutant::SkipsConfirmation, Rule::ConfirmedFirst)],
+    );
+}
+
+#[test]
+fn a_single_gate_that_forgets_its_use_or_the_run_before_is_found() {
+    must_find(
+        &worlds::single_gate(),
+        &[
+            (Mutant::JoinOvertakesALeave, Rule::UseIsRecorded),
+            (Mutant::LeavesInDoubt, Rule::UseIsRecorded),
+        ],
+    );
+    must_find(
+        &worlds::single_gate_after_a_crash(),
+        &[(Mutant::IgnoresTheHold, Rule::Hold)],
+    );
 }

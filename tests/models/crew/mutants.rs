@@ -74,6 +74,22 @@ pub enum Mutant {
     DropsItsOwnWant,
     /// A request isn't compared with the floor.
     IgnoresTheFloor,
+    /// A cached mark refuses for a minute.
+    KeepsACachedMark,
+    /// A gate keeps its use of a resource whose mark it can't compare.
+    StaysAfterAConflict,
+    /// A request isn't limited by its `max_step`.
+    IgnoresMaxStep,
+    /// A request raises before the lock service has confirmed its token.
+    SkipsConfirmation,
+    /// Nobody is woken when a join ends.
+    NoWakeUpAfterAJoin,
+    /// Nobody is woken when a raise or a reset ends.
+    NoWakeUpAfterAChange,
+    /// No timer is set.
+    NoTimer,
+    /// A single gate's join reaches the ledger before its earlier leave.
+    JoinOvertakesALeave,
 
     // ---- retired gates
     /// A retired gate counts as settled at once.

@@ -1,6 +1,6 @@
 //! What gates do without a seat and outside their turn, as in `src/marks/ledger/etcd/all/outside.rs` and `retiring.rs`.
 
-use crate::protocol::{Act, Test, Want};
+use crate::decide::crew::{Act, Test, Want};
 use fencegate::base::Token;
 
 use super::mutants::Mutant;

@@ -6,7 +6,7 @@ use fencegate::base::Moment;
 use fencegate::decide::owner::Validity;
 
 use super::mutants::Mutant;
-use super::world::{Flight, Gate, Phase, Session, State, World};
+use super::world::{Flight, Gate, Phase, Session, State, Wait, World};
 
 const TICK: Duration = Duration::from_secs(1);
 /// One tick of `owner_ttl`, and one of `settle_after`.
@@ -46,6 +46,7 @@ impl World {
         };
         for flight in self.flights_of(&mut state.flights, gate) {
             let may_land = flight.may_land != [None; 2];
+            flight.wait = Wait::NONE;
             flight.phase = if may_land { Phase::InDoubt } else { Phase::Ended };
         }
         let orders = state.orders.iter_mut().zip(&self.resets);
@@ -65,7 +66,7 @@ impl World {
         }
         for gate in 0..self.gates {
             for resource in 0..state.gates[gate].places.len() {
-                self.end_doubts(state, gate, resource);
+                self.end_waits(state, gate, resource);
             }
             let Some(ticks) = &mut state.gates[gate].retired_for else {
                 continue;

@@ -1,7 +1,8 @@
 //! The shell around the seats of one gate, as in `src/marks/ledger/etcd/all`: it takes the keeper's commands, sends the
 //! plans to the store, and passes on the answers and the news of wants.
 
-use crate::protocol::{Act, Around, GateId, Plan, Seat, Standing, View, Want};
+use crate::decide::crew::{Act, Around, GateId, Plan, Purpose, Seat, View, Want};
+use crate::decide::resource::{JoinReply, LedgerAnswer, OfferOutcome, ResourceEvent};
 use fencegate::decide::owner::Revision;
 
 use super::mutants::Mutant;
@@ -11,7 +12,7 @@ impl World {
     /// Applies the commands that have waited, unless a transaction is under way.
     pub fn take_commands(&self, state: &mut State, gate: usize) {
         let gate = &mut state.gates[gate];
-        if gate.answer.is_some() {
+        if gate.answer.is_some() || self.is_alone {
             return;
         }
         for place in gate.places.iter_mut().filter(|place| place.seat.is_empty()) {
@@ -20,9 +21,9 @@ impl World {
         for (resource, command) in gate.commands.drain(..) {
             let place = &mut gate.places[resource];
             match command {
-                Command::Join(purpose) => {
-                    place.seat.join_for(purpose);
-                    place.callback = Some(Callback::Joined);
+                Command::Join(request) => {
+                    place.seat.join_for(self.purpose_of_join(request.purpose));
+                    place.callback = Some(Callback::Joined(request));
                 }
                 Command::Leave => place.seat.leave(),
                 Command::Announce(level) => place.seat.announce(level),
@@ -31,6 +32,16 @@ impl World {
                     (place.callback, place.audit) = (Some(Callback::Durable), audit);
                 }
             }
+        }
+    }
+
+    fn purpose_of_join(&self, purpose: Purpose) -> Purpose {
+        match self.breaks(Mutant::JoinsForAnyRequest) {
+            true => Purpose {
+                offer: purpose.offer,
+                ..Purpose::ANY
+            },
+            false => purpose,
         }
     }
 
@@ -97,7 +108,7 @@ impl World {
     pub fn transact(&self, state: &mut State, gate: usize, resources: u8) {
         let transaction = self.transaction(state, gate, resources);
         let only_reads = transaction.is_read_only() && !state.gates[gate].is_unsure;
-        let had_want: Vec<bool> = state.store.resources.iter().map(|it| it.want.is_some()).collect();
+        let revisions: Vec<Revision> = state.store.resources.iter().map(|it| it.revision).collect();
         if only_reads || self.take_turn(state, gate) {
             self.execute(state, gate, &transaction);
         } else if !self.breaks(Mutant::SeesAfterARefusal) {
@@ -106,10 +117,16 @@ impl World {
         self.hear_of_lost(state, gate);
         let view = |part: &Part| (part.resource, self.view_after(state, gate, part));
         let views = transaction.parts.iter().map(view).collect();
-        let floor = state.store.floor;
-        let is_wanted = |at: &usize| !had_want[*at] && state.store.resources[*at].want.is_some();
-        let wanted = (0..had_want.len()).filter(is_wanted).map(|at| 1 << at).sum();
-        state.gates[gate].answer = Some(Answer { views, wanted, floor });
+        let mut offers = [OfferOutcome::Unused; 2];
+        for part in &transaction.parts {
+            offers[part.resource] = offer_outcome(state, gate, part.resource, revisions[part.resource]);
+        }
+        state.gates[gate].answer = Some(Answer {
+            views,
+            offers,
+            floor: state.store.floor,
+            asked_at: state.now(),
+        });
         if !self.has_slow_answers {
             self.receive(state, gate);
         }
@@ -152,12 +169,17 @@ impl World {
             if !(self.breaks(Mutant::DropsARestingSeat) && rests && !seat.is_here()) {
                 state.gates[gate].places[resource].seat = seat;
             }
-            if standing.is_some() {
-                let has_wanted = answer.wanted & 1 << resource != 0;
-                self.tell(state, gate, resource, standing, has_wanted);
+            if let Some(standing) = standing {
+                let reply = JoinReply {
+                    standing,
+                    asked_at: answer.asked_at,
+                    offer: answer.offers[resource],
+                    is_unheld: false,
+                };
+                self.tell(state, gate, resource, Some(reply));
             }
             if let Some((want, _)) = want {
-                self.wanted(state, gate, resource, want);
+                self.handle(state, gate, resource, ResourceEvent::Wanted(want));
             }
         }
     }
@@ -170,7 +192,7 @@ impl World {
             if !self.breaks(Mutant::NoFail) {
                 state.gates[gate].places[part.resource].seat.fail();
             }
-            self.tell(state, gate, part.resource, None, false);
+            self.tell(state, gate, part.resource, None);
         }
         let own = &mut state.gates[gate];
         if own.is_unsure || !transaction.is_read_only() {
@@ -179,18 +201,17 @@ impl World {
         }
     }
 
-    /// Calls the keeper back. No standing is an error.
-    fn tell(
-        &self,
-        state: &mut State,
-        gate: usize,
-        resource: usize,
-        standing: Option<Standing>,
-        has_wanted: bool,
-    ) {
+    /// Calls the keeper back. No reply is an error.
+    fn tell(&self, state: &mut State, gate: usize, resource: usize, reply: Option<JoinReply>) {
         match state.gates[gate].places[resource].callback.take() {
-            Some(Callback::Joined) => self.joined(state, gate, resource, standing, has_wanted),
-            Some(Callback::Durable) => self.durable(state, gate, resource, standing),
+            Some(Callback::Joined(request)) => {
+                let answer = reply.map_or(LedgerAnswer::Failed, LedgerAnswer::Shared);
+                self.joined(state, gate, resource, request, answer);
+            }
+            Some(Callback::Durable) => {
+                let answer = reply.map_or(LedgerAnswer::Failed, |reply| LedgerAnswer::Shared(reply.standing));
+                self.durable(state, gate, resource, answer);
+            }
             None => {}
         }
     }
@@ -203,8 +224,18 @@ impl World {
         if self.breaks(Mutant::LeavesBeforeTheDrain) {
             seat.leave();
         }
-        self.wanted(state, gate, resource, want);
+        self.handle(state, gate, resource, ResourceEvent::Wanted(want));
     }
+}
+
+/// What a transaction has done with the offer of the gate's join. The resource had the revision `before` until then.
+fn offer_outcome(state: &State, gate: usize, resource: usize, before: Revision) -> OfferOutcome {
+    let has_offer = state.gates[gate].places[resource].seat.offer().is_some();
+    let is_own_work = |revision: Revision| has_offer && revision > before;
+    let stored = &state.store.resources[resource];
+    let has_raised = stored.mark.is_some_and(|(_, revision)| is_own_work(revision));
+    let has_wanted = stored.want.is_some_and(|(_, revision)| is_own_work(revision));
+    OfferOutcome::of(has_raised, has_wanted, None)
 }
 
 impl Transaction {

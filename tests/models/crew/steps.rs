@@ -2,16 +2,17 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use fencegate::base::Token;
-use fencegate::decide::fence::Step;
+use fencegate::base::{Token, TokenFormat};
 use fencegate::decide::owner::Revision;
 
 use super::checks::Rule;
 use super::mutants::Mutant;
 use super::world::{
-    Command, Flight, Gate, NOBODY, Order, Phase, Place, Rank, Resource, Session, State, Store, World, level,
+    Command, Fence, Flight, Gate, NOBODY, Order, Phase, Place, Rank, Resource, Session, State, Store, World,
+    level,
 };
-use crate::protocol::Purpose;
+use crate::decide::crew::Seat;
+use crate::decide::resource::ResourceEvent;
 
 /// One step. A lone number is the index of a request, a reset or a gate. A gate comes before its resource.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +31,9 @@ pub enum Action {
     Receive(usize),
     /// With the index among the gate's late transactions.
     Land(usize, usize),
+    /// With the index among the commands of a single gate.
+    StoreCommand(usize),
+    FailCommand(usize),
     Retry(usize, usize),
     Announce(usize),
     Hear(usize, usize),
@@ -57,6 +61,7 @@ pub enum Action {
     /// A retired gate records that it has stopped cleanly.
     ReportSettled(usize),
     Tick,
+    Delay,
 }
 
 /// Whether one can count on an action.
@@ -81,8 +86,15 @@ impl World {
             },
             ..Resource::default()
         };
+        let place = |mark: &Option<u128>| Place {
+            // Only a single gate reads all marks at its start.
+            fence: Fence::away(mark.filter(|_| self.is_alone).map(Token)),
+            seat: Seat::default(),
+            callback: None,
+            audit: None,
+        };
         let gate = Gate {
-            places: vec![Place::default(); self.marks.len()],
+            places: self.marks.iter().map(place).collect(),
             ..Gate::default()
         };
         let mut state = State {
@@ -92,24 +104,25 @@ impl World {
                 is_held: self.is_held,
             },
             gates: vec![gate; self.gates],
-            flights: vec![Flight::default(); self.requests.len()],
+            flights: vec![Flight::NEW; self.requests.len()],
             orders: vec![Order::default(); self.resets.len()],
             lift: None,
             deletion: None,
             faults_left: self.faults,
+            delays: 0,
             broken: 0,
             admitted: 0,
         };
         for &(gate, resource) in &self.users {
-            state.gates[gate]
-                .commands
-                .push((resource, Command::Join(Purpose::ANY)));
+            let format = TokenFormat::Integer;
+            self.handle(&mut state, gate, resource, ResourceEvent::FetchMark { format });
             self.take_commands(&mut state, gate);
             self.transact(&mut state, gate, 1 << resource);
             if self.has_slow_answers {
                 self.receive(&mut state, gate);
             }
         }
+        self.finish_step(&mut state);
         state
     }
 
@@ -122,7 +135,9 @@ impl World {
         self.actions_of_clients(state, &mut all);
         for gate in 0..self.gates {
             self.actions_on(state, gate, &mut all);
-            if state.gates[gate].is_up() {
+            if self.is_alone {
+                self.actions_of_single_gate(state, &mut all);
+            } else if state.gates[gate].is_up() {
                 self.actions_of(state, gate, &mut all);
             }
         }
@@ -135,6 +150,7 @@ impl World {
                 Action::FinishOrphan(at),
             );
         }
+        all.chance(state.faults_left.delays > 0, Action::Delay);
         all.chance(state.lift.is_some(), Action::LandLift);
         all.chance(state.deletion.is_some(), Action::Forget);
         let has_timer = state.store.is_held
@@ -151,7 +167,9 @@ impl World {
             match flight.phase {
                 Phase::New => all.chance(true, Action::Request(at)),
                 Phase::Waiting => {
-                    all.progress(true, Action::ArriveAgain(at));
+                    // A task can be polled at any time, but only a wake-up makes that certain.
+                    all.progress(flight.wait.is_woken, Action::ArriveAgain(at));
+                    all.chance(!flight.wait.is_woken, Action::ArriveAgain(at));
                     all.chance(state.faults_left.give_ups > 0, Action::GiveUp(at));
                 }
                 Phase::Sent => {
@@ -192,7 +210,21 @@ impl World {
         }
     }
 
-    /// What a running gate can do.
+    fn actions_of_single_gate(&self, state: &State, all: &mut Actions) {
+        let own = &state.gates[0];
+        for at in 0..self.commands_in_reach(state) {
+            let may_fail =
+                state.faults_left.store_failures > 0 && !matches!(own.commands[at].1, Command::Leave);
+            all.progress(true, Action::StoreCommand(at));
+            all.chance(may_fail, Action::FailCommand(at));
+        }
+        for (at, place) in own.places.iter().enumerate() {
+            all.progress(place.fence.retry_at.is_some(), Action::Retry(0, at));
+            all.cleanup(!place.fence.is_away(), Action::LeaveIdle(0, at));
+        }
+    }
+
+    /// What one of several running gates can do.
     fn actions_of(&self, state: &State, gate: usize, all: &mut Actions) {
         let (own, faults) = (&state.gates[gate], state.faults_left);
         let due = self.due(state, gate);
@@ -211,9 +243,9 @@ impl World {
         all.progress(own.answer.is_some(), Action::Receive(gate));
         all.progress(!own.announcements.is_empty(), Action::Announce(gate));
         for (at, (place, resource)) in own.places.iter().zip(&state.store.resources).enumerate() {
-            let is_unstored = matches!(place.fence.core.step(), Step::Unstored { .. });
-            all.progress(is_unstored, Action::Retry(gate, at));
-            all.cleanup(place.seat.is_here(), Action::LeaveIdle(gate, at));
+            let has_state = place.seat.is_here() || !place.fence.machine.can_be_dropped();
+            all.progress(place.fence.retry_at.is_some(), Action::Retry(gate, at));
+            all.cleanup(has_state, Action::LeaveIdle(gate, at));
             if place.seat.is_empty() {
                 continue;
             }
@@ -231,14 +263,23 @@ impl World {
         let mut next = state.clone();
         let step = AssertUnwindSafe(|| {
             self.apply(&mut next, action);
-            (0..self.gates).for_each(|gate| self.take_commands(&mut next, gate));
+            self.finish_step(&mut next);
         });
         if catch_unwind(step).is_err() {
             next = state.clone();
             next.require(Rule::Assertions, false);
         }
         next.require(Rule::Promise, next.keeps_the_promise());
+        next.require(Rule::UseIsRecorded, !self.is_alone || next.has_uses_for_writes());
         next
+    }
+
+    fn finish_step(&self, state: &mut State) {
+        for gate in 0..self.gates {
+            self.drop_idle_machines(state, gate);
+            self.take_commands(state, gate);
+        }
+        self.note_refusable(state);
     }
 
     fn apply(&self, state: &mut State, action: Action) {
@@ -254,6 +295,8 @@ impl World {
             Action::TimeOut(gate, resources) => self.time_out(state, gate, resources),
             Action::Receive(gate) => self.receive(state, gate),
             Action::Land(gate, at) => self.land(state, gate, at),
+            Action::StoreCommand(at) => self.store_command(state, at),
+            Action::FailCommand(at) => self.fail_command(state, at),
             Action::Retry(gate, resource) => self.retry(state, gate, resource),
             Action::Announce(gate) => {
                 let (resource, level) = state.gates[gate].announcements.remove(0);
@@ -302,6 +345,7 @@ impl World {
             Action::HearOfLost(gate) => self.hear_of_lost(state, gate),
             Action::ReportSettled(gate) => state.gates[gate].has_proof = true,
             Action::Tick => self.tick(state),
+            Action::Delay => state.delay(),
         }
     }
 }
@@ -312,7 +356,8 @@ impl State {
         *match action {
             Action::GiveUp(_) => &mut left.give_ups,
             Action::LoseAnswer(_) => &mut left.lost_answers,
-            Action::TimeOut(..) => &mut left.store_failures,
+            Action::TimeOut(..) | Action::FailCommand(_) => &mut left.store_failures,
+            Action::Delay => &mut left.delays,
             Action::HearOld(..) => &mut left.old_news,
             Action::RaiseFloor(_) => &mut left.forgettings,
             Action::PlanLift(_) => &mut left.lifts,

@@ -1,6 +1,6 @@
 //! The store: it carries out the acts of a transaction, and keeps a gate's transactions in their order.
 
-use crate::protocol::{Act, Level, Test, View};
+use crate::decide::crew::{Act, Level, Test, View};
 use fencegate::decide::owner::Revision;
 
 use super::checks::Rule;
@@ -53,7 +53,10 @@ impl World {
             let is_reset = chosen.contains(&&Act::Audit);
             for act in chosen {
                 match act {
-                    Act::Mark(level) => write_mark(state, part.resource, *level, is_reset),
+                    Act::Mark(level) => {
+                        state.require(Rule::MaxStep, !self.is_out_of_reach(part.resource, level.token));
+                        write_mark(state, part.resource, *level, is_reset);
+                    }
                     Act::Audit if self.breaks(Mutant::NoAudit) => {}
                     Act::Audit => {
                         let order = part.audit.expect("a reset comes with its entry");
@@ -94,8 +97,11 @@ impl World {
                 mark.map_or(Revision(0), |mark| mark.1) == revision,
                 Mutant::NoTestOfTheMark,
             ),
-            Test::MarkBetween(_, least, above) => (
-                mark.is_some_and(|mark| is_comparable(mark.1) && (least..above).contains(&mark.0.token)),
+            Test::MarkBetween(format, least, above) => (
+                mark.is_some_and(|(mark, revision)| {
+                    let is_between = (least..above).contains(&mark.token);
+                    is_comparable(revision) && mark.format.same_kind(format) && is_between
+                }),
                 Mutant::NoTestOfAnOffer,
             ),
             Test::WantIs(revision) => (

@@ -1,13 +1,14 @@
 //! What is fixed in a model (the [`World`]), and what changes (the [`State`]).
 //!
-//! There is no clock. A tick lasts as long as `settle_after` and as `owner_ttl`, and each timer counts its own ticks.
+//! A tick lasts as long as `settle_after` and as `owner_ttl`, and each timer counts its own ticks. A delay is much shorter.
 //! A gate is paused whenever other steps, also ticks, come before its next one.
 
 use std::hash::{Hash, Hasher};
 
-use crate::protocol::{Act, GateId, Level, Own, Purpose, Seat, View, Want};
-use fencegate::base::{Token, TokenFormat};
-use fencegate::decide::fence::{Claim, Core, Door};
+use crate::decide::crew::{Act, GateId, Level, Own, Seat, View, Want};
+use crate::decide::fence::{Claim, Door};
+use crate::decide::resource::{ArrivingRequest, JoinRequest, OfferOutcome, ResourceMachine};
+use fencegate::base::{Moment, Token, TokenFormat};
 use fencegate::decide::owner::Revision;
 
 use super::lost::Case;
@@ -17,6 +18,8 @@ use super::mutants::Mutant;
 #[derive(Clone, Debug, Default)]
 pub struct World {
     pub gates: usize,
+    /// The only gate has a ledger of its own; see `alone.rs`.
+    pub is_alone: bool,
     /// The first mark of each resource. All resources have the same floor.
     pub marks: Vec<Option<u128>>,
     /// The gates that have joined at the start, each with the resource.
@@ -40,6 +43,10 @@ pub struct World {
     pub has_old_marks: bool,
     /// A seat that waits reads the store again only when its want has gone.
     pub never_polls: bool,
+    /// A fence at rest keeps its machine, as it does while a session is open there, or after a refusal.
+    pub keeps_idle_machines: bool,
+    /// The tokens at this gate are pairs, which can't be compared with the marks.
+    pub gate_with_pairs: Option<usize>,
     pub mutant: Option<Mutant>,
 }
 
@@ -48,18 +55,11 @@ impl World {
         self.mutant == Some(mutant)
     }
 
-    /// Whether the first mark refuses this claim, and no reset can change that.
-    pub fn is_stale(&self, resource: usize, claim: Claim) -> bool {
-        self.resets.is_empty() && refuses(self.marks[resource].map(Token), claim)
-    }
-
-    /// Whether a gate has more to do with a resource than to refuse.
-    pub fn may_use(&self, gate: usize, resource: usize) -> bool {
-        let of_gate = self.requests.iter().filter(|request| request.gate == gate);
-        let mut claims = of_gate.filter_map(|request| request.claims[resource]);
-        claims.any(|claim| !self.is_stale(resource, claim))
-            || self.users.contains(&(gate, resource))
-            || !self.resets.is_empty()
+    /// The requests of this gate that need this resource.
+    pub fn requests_at(&self, gate: usize, resource: usize) -> impl Iterator<Item = usize> {
+        (0..self.requests.len()).filter(move |at| {
+            self.requests[*at].gate == gate && self.requests[*at].claims[resource].is_some()
+        })
     }
 }
 
@@ -70,8 +70,11 @@ pub struct Request {
     /// By resource.
     pub claims: [Option<Claim>; 2],
     pub is_write: bool,
-    /// Whether its join may raise the mark, if it names one resource.
-    pub may_offer: bool,
+    /// A lock service has to confirm its token before a raise. Until then, its join has no offer.
+    pub needs_confirmation: bool,
+    pub max_step: Option<u64>,
+    /// Too many requests wait already.
+    pub finds_no_room: bool,
 }
 
 impl Request {
@@ -105,6 +108,8 @@ pub struct Faults {
     pub forgettings: u8,
     /// A gate shuts out a holder that is gone.
     pub lifts: u8,
+    /// The lifetime of a cached mark goes by.
+    pub delays: u8,
 }
 
 #[derive(Clone, Hash, Debug)]
@@ -120,8 +125,10 @@ pub struct State {
     /// A deletion that is on its way to the store: the resource, and the revision of its mark.
     pub deletion: Option<(usize, Revision)>,
     pub faults_left: Faults,
+    /// How far the clock has moved.
+    pub delays: u8,
     /// The rules that the last step has broken, as bits. The search takes them out.
-    pub broken: u8,
+    pub broken: u16,
     /// The same for the requests that it has admitted.
     pub admitted: u32,
 }
@@ -199,7 +206,7 @@ pub enum Session {
 }
 
 /// What one gate has for one resource.
-#[derive(Clone, Hash, Debug, Default)]
+#[derive(Clone, Hash, Debug)]
 pub struct Place {
     pub fence: Fence,
     pub seat: Seat,
@@ -209,9 +216,9 @@ pub struct Place {
     pub audit: Option<usize>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+#[derive(Clone, Hash, Debug)]
 pub enum Callback {
-    Joined,
+    Joined(JoinRequest<()>),
     Durable,
 }
 
@@ -219,47 +226,46 @@ pub enum Callback {
 #[derive(Clone, Debug)]
 pub struct Fence {
     pub door: Door,
-    pub core: Core,
-    pub is_joining: bool,
-    /// The highest token came from a request at this gate.
-    pub is_raised_here: bool,
+    pub machine: ResourceMachine<()>,
     /// The reset that was ordered at this gate.
     pub order: Option<usize>,
+    /// The machine has set a timer for the next tick.
+    pub awaits_tick: bool,
+    /// The timer that the machine has set after a failure of the store.
+    pub retry_at: Option<Moment>,
 }
 
 impl Fence {
-    pub fn is_away(&self) -> bool {
-        self.core.is_away(&self.door)
-    }
-}
-
-impl Default for Fence {
-    /// A fence that is away.
-    fn default() -> Fence {
-        let door = Door::new(None);
+    /// A fence that is away, and remembers this mark.
+    pub fn away(mark: Option<Token>) -> Fence {
+        let door = Door::new(mark);
         assert!(!door.leave() && door.leave());
         Fence {
-            core: Core::at_rest(&door),
+            machine: ResourceMachine::new(&door),
             door,
-            is_joining: false,
-            is_raised_here: false,
             order: None,
+            awaits_tick: false,
+            retry_at: None,
         }
+    }
+
+    pub fn is_away(&self) -> bool {
+        self.machine.core().is_away(&self.door)
     }
 }
 
 // Without the door's generation. A request here commits in the step that admits it, so it never meets another one.
 impl Hash for Fence {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        (&self.core, self.door.committed(), self.is_away()).hash(hasher);
-        (self.is_joining, self.is_raised_here, self.order).hash(hasher);
+        (&self.machine, self.door.committed(), self.is_away()).hash(hasher);
+        (self.order, self.awaits_tick, self.retry_at).hash(hasher);
     }
 }
 
 /// A call of the keeper to the shell.
-#[derive(Clone, Copy, Hash, Debug)]
+#[derive(Clone, Hash, Debug)]
 pub enum Command {
-    Join(Purpose),
+    Join(JoinRequest<()>),
     Leave,
     Announce(Level),
     /// With the index of the reset, if it is one.
@@ -288,17 +294,55 @@ pub struct Part {
 pub struct Answer {
     /// Each with its resource.
     pub views: Vec<(usize, View)>,
-    /// The resources whose want the transaction has written, as bits.
-    pub wanted: u8,
+    /// By resource: what the transaction has done with the offer of a join.
+    pub offers: [OfferOutcome; 2],
     pub floor: Option<Token>,
+    pub asked_at: Moment,
 }
 
-#[derive(Clone, Copy, Hash, Debug, Default)]
+#[derive(Clone, Copy, Hash, Debug)]
 pub struct Flight {
     pub phase: Phase,
+    pub wait: Wait,
     /// By resource: the rank of a write that can still take effect.
     pub may_land: [Option<Rank>; 2],
     pub case: Case,
+}
+
+impl Flight {
+    pub const NEW: Flight = Flight {
+        phase: Phase::New,
+        wait: Wait::NONE,
+        may_land: [None; 2],
+        case: Case::NONE,
+    };
+    pub const ENDED: Flight = Flight {
+        phase: Phase::Ended,
+        ..Flight::NEW
+    };
+}
+
+/// What there is to know of a request until it is admitted or refused.
+#[derive(Clone, Copy, Hash, Debug)]
+pub struct Wait {
+    pub request: ArrivingRequest,
+    /// By resource: whether the fence has its waker.
+    pub is_registered: [bool; 2],
+    pub is_woken: bool,
+    pub is_confirmed: bool,
+    /// For the checks, by resource: the delays between the store's last reason to refuse it and its arrival.
+    pub delays_since_refusable: [u8; 2],
+}
+
+impl Wait {
+    pub const LONG_AGO: u8 = 2;
+    pub const NONE: Wait = Wait {
+        request: ArrivingRequest::new(false),
+        is_registered: [false; 2],
+        is_woken: false,
+        is_confirmed: false,
+        delays_since_refusable: [Wait::LONG_AGO; 2],
+    };
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -322,13 +366,6 @@ pub struct Order {
 
 /// In the place of a gate, for a transaction that counts all users as others.
 pub const NOBODY: usize = usize::MAX;
-
-pub fn refuses(highest: Option<Token>, claim: Claim) -> bool {
-    highest.is_some_and(|highest| match claim {
-        Claim::Token(token) => token < highest,
-        Claim::Without { until_fenced } => until_fenced,
-    })
-}
 
 pub fn level(token: Token) -> Level {
     Level {

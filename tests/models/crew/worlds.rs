@@ -1,7 +1,7 @@
 //! The worlds. Each small one has few faults, so that all its states can be explored.
 
+use crate::decide::fence::Claim;
 use fencegate::base::Token;
-use fencegate::decide::fence::Claim;
 
 use super::search::Random;
 use super::world::{Faults, Request, Reset, World};
@@ -12,7 +12,9 @@ fn write(gate: usize, token: u128) -> Request {
         gate,
         claims: [Some(Claim::Token(Token(token))), None],
         is_write: true,
-        may_offer: true,
+        needs_confirmation: false,
+        max_step: None,
+        finds_no_room: false,
     }
 }
 
@@ -71,10 +73,10 @@ pub fn three_holders() -> World {
     }
 }
 
-/// The same world, where no join raises a mark or writes a want, as with `confirm`.
+/// The same world, with `confirm`, so that no first join raises a mark or writes a want.
 pub fn without_offers(mut world: World) -> World {
     for request in &mut world.requests {
-        request.may_offer = false;
+        request.needs_confirmation = true;
     }
     world
 }
@@ -243,6 +245,101 @@ pub fn three_gates_and_two_resources() -> World {
     }
 }
 
+/// A stale holder tries twice at a gate that has not joined, while an operator lowers the mark at the other one.
+pub fn refusal_and_reset() -> World {
+    World {
+        marks: vec![Some(3)],
+        resets: vec![reset(0, 1)],
+        has_slow_answers: true,
+        ..pair(vec![read(1, 2), read(1, 2)], faults(|most| most.delays = 2))
+    }
+}
+
+/// One token comes within reach by a raise at the other gate, and one never does.
+pub fn bounded_steps() -> World {
+    let by_one = |request| Request {
+        max_step: Some(1),
+        ..request
+    };
+    let requests = vec![
+        write(0, 1),
+        read(0, 2),
+        by_one(read(1, 3)),
+        by_one(read(1, 3)),
+        by_one(read(1, 9)),
+    ];
+    pair(requests, faults(|most| most.delays = 1))
+}
+
+/// One gate has tokens of another kind than the mark, while a new holder comes to the other.
+pub fn another_kind() -> World {
+    World {
+        gate_with_pairs: Some(1),
+        has_slow_answers: true,
+        ..pair(vec![write(0, 1), read(0, 2), write(1, 3)], Faults::default())
+    }
+}
+
+/// Two holders come to one gate, which the other gate's raise has kept out. The fences keep their machines.
+pub fn unused_offers() -> World {
+    World {
+        has_old_marks: true,
+        keeps_idle_machines: true,
+        ..pair(
+            vec![write(0, 1), read(0, 2), write(1, 3), read(1, 4)],
+            faults(|most| most.give_ups = 1),
+        )
+    }
+}
+
+/// The same requests and resets, all at one gate with a ledger of its own.
+fn alone(mut world: World) -> World {
+    world.requests.iter_mut().for_each(|request| request.gate = 0);
+    world.resets.iter_mut().for_each(|reset| reset.gate = 0);
+    World {
+        gates: 1,
+        is_alone: true,
+        users: Vec::new(),
+        has_no_user: false,
+        faults: Faults {
+            lost_answers: world.faults.lost_answers,
+            store_failures: world.faults.store_failures,
+            give_ups: world.faults.give_ups,
+            ..Faults::default()
+        },
+        ..world
+    }
+}
+
+/// A raise and a reset overtake the join of the present holder. The ledger fails, and the gate leaves at any time.
+pub fn single_gate() -> World {
+    let faults = faults(|most| (most.lost_answers, most.store_failures, most.give_ups) = (1, 1, 1));
+    alone(World {
+        resets: vec![reset(0, 0)],
+        has_early_cleanup: true,
+        ..pair(vec![write(0, 1), write(0, 1), write(0, 2)], faults)
+    })
+}
+
+/// The same gate waits for the run before. One request needs both resources, and the second one has no mark yet.
+pub fn single_gate_after_a_crash() -> World {
+    let requests = vec![
+        write(0, 1),
+        with_tokens(write(0, 0), [Some(2), Some(2)]),
+        Request {
+            claims: [None, Some(Claim::Without { until_fenced: true })],
+            ..write(0, 0)
+        },
+    ];
+    alone(World {
+        marks: vec![Some(1), None],
+        resets: vec![reset(0, 0)],
+        is_held: true,
+        has_early_cleanup: true,
+        ..pair(requests, faults(|most| most.store_failures = 1))
+    })
+}
+
 /// The small worlds, each with its name.
 pub fn small() -> Vec<(&'static str, World)> {
     vec![
@@ -266,6 +363,12 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("forgetting without offers", without_offers(forgetting())),
         ("held", held()),
         ("lift", lift()),
+        ("refusal and reset", refusal_and_reset()),
+        ("bounded steps", bounded_steps()),
+        ("another kind", another_kind()),
+        ("unused offers", unused_offers()),
+        ("single gate", single_gate()),
+        ("single gate after a crash", single_gate_after_a_crash()),
         ("three gates and two resources", three_gates_and_two_resources()),
     ]
 }
@@ -324,7 +427,7 @@ pub fn large() -> Vec<(&'static str, World)> {
     ]
 }
 
-/// Three gates, two resources, and all kinds of faults.
+/// Three gates, two resources, and all kinds of faults. Every eighth world has a single gate.
 pub fn random(random: &mut Random) -> World {
     let mut below = |limit: u8| u8::try_from(random.below(limit.into())).unwrap();
     let request = |at: u8| {
@@ -341,7 +444,9 @@ pub fn random(random: &mut Random) -> World {
             claims: [claim(1), claim(2)],
             gate: below(3).into(),
             is_write: below(4) > 0,
-            may_offer: below(3) > 0,
+            needs_confirmation: below(3) == 0,
+            max_step: (below(6) == 0).then_some(1),
+            finds_no_room: below(16) == 0,
         }
     };
     let requests = (0..16).map(request).collect();
@@ -352,8 +457,9 @@ pub fn random(random: &mut Random) -> World {
     });
     let resets = resets.collect();
     let (crashes, needs_proof) = (below(4) / 2, below(3) == 0);
-    World {
+    let world = World {
         gates: 3,
+        is_alone: false,
         marks: (0..2).map(|_| (below(3) > 0).then_some(1)).collect(),
         users: (0..6)
             .filter(|_| below(2) == 0)
@@ -370,6 +476,7 @@ pub fn random(random: &mut Random) -> World {
             give_ups: below(3),
             forgettings: below(3),
             lifts: below(3),
+            delays: below(4),
         },
         needs_proof,
         has_no_user: needs_proof && below(2) == 0,
@@ -379,6 +486,9 @@ pub fn random(random: &mut Random) -> World {
         has_early_cleanup: below(3) > 0,
         has_old_marks: below(4) == 0,
         never_polls: false,
+        keeps_idle_machines: below(2) == 0,
+        gate_with_pairs: None,
         mutant: None,
-    }
+    };
+    if below(8) == 0 { alone(world) } else { world }
 }
