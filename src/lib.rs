@@ -98,8 +98,12 @@
 //! - *sighting*: the result of the latest look for a case, as the gates share it: gone, alive or out of sight.
 //! - *door*: the atomics of a fence. A request with the current token needs nothing else.
 //! - *floor*: the lowest token for the resources whose marks are forgotten.
+//! - *vacant*: no known holder has the fence's highest token. The watch has set it, to shut out a holder that is gone.
+//! - *hold* (of a change): the moment before which a change of a mark must not go to the ledger, as after a crash.
+//! - *link*: after a rename, it makes the new name of a resource wait for the writes under the old one.
 //! - *tenure*: one period of ownership. It *lapses* when the instance can't be sure of it.
 //! - *crew*: all active gates. A *seat* is one gate's part in one resource.
+//! - *brief use*: a gate leaves a resource right after a new holder's requests, so that the next holder need not wait for it.
 //! - *want*: a raise or a reset that is recorded in the shared ledger, and waits until the other gates have left the resource.
 //! - *offer*: a token that comes with a join. If it is higher than the mark, it becomes the mark, or a want if the
 //!   change has to wait.

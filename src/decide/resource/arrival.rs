@@ -3,7 +3,7 @@
 use smallvec::SmallVec;
 
 use super::Transition;
-use super::effect::{Notification, ResourceEffect};
+use super::effect::{JoinRequest, Notification, ResourceEffect};
 use super::event::ResourceContext;
 use crate::base::Moment;
 use crate::decide::crew::Purpose;
@@ -129,10 +129,20 @@ fn join_first<O: Clone, C: ResourceContext>(
     for (index, part) in parts.iter_mut().enumerate() {
         let transition = &mut part.transition;
         if has_waited && transition.is_away() && transition.machine.has_join_failed() {
+            // The ledger could not store the use.
             arrival = Arrival::Unstored;
-        } else {
-            let offered_by = may_offer.then_some(|| origin(index));
-            transition.start_join(part.purpose, request.is_operator, offered_by, now);
+        } else if transition.can_start_join() {
+            let offer = may_offer
+                .then(|| transition.offer_of(&part.purpose, now))
+                .flatten();
+            transition.start_join(JoinRequest {
+                purpose: Purpose {
+                    offer,
+                    ..part.purpose
+                },
+                is_operator: request.is_operator,
+                offered_by: offer.map(|_| origin(index)),
+            });
         }
     }
     arrival
@@ -172,7 +182,7 @@ fn compare_and_raise<O: Clone, C: ResourceContext>(
     let mut parties: SmallVec<[Party<'_>; 1]> = parts.iter_mut().map(ArrivalPart::as_party).collect();
     let mut arrival = fence::arrive_held(&mut parties, may_wait, now, |index| holds[index]);
     let effects: SmallVec<[Effects; 1]> = parties.into_iter().map(|party| party.effects).collect();
-    if arrival == Arrival::Admitted && parts.iter().any(ArrivalPart::waits_for_rename) {
+    if arrival == Arrival::Admitted && parts.iter().any(ArrivalPart::recheck_link) {
         arrival = match may_wait {
             true => Arrival::Waits { raised: false },
             false => Arrival::Overloaded,
@@ -223,8 +233,8 @@ impl<O: Clone, C: ResourceContext> ArrivalPart<'_, O, C> {
         self.transition.floor_refusal(&self.purpose, index)
     }
 
-    /// Whether the request has to wait although its token is the mark.
-    fn waits_for_rename(&self) -> bool {
+    /// True if a rename makes the request wait although its token is the mark. Clears the door's flag after the last link.
+    fn recheck_link(&self) -> bool {
         let Transition { door, context, .. } = &self.transition;
         // Several links can lead to one fence, so none of them knows when the last one has ended.
         door.set_linked(door.is_linked() && context.waits_for_rename(None));
@@ -234,7 +244,7 @@ impl<O: Clone, C: ResourceContext> ArrivalPart<'_, O, C> {
 }
 
 impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
-    /// The floor stands for a forgotten mark in all respects, but only a raise admits a token.
+    /// A floor refuses what the forgotten mark would have refused. It admits nothing: even an equal token needs a raise.
     pub(super) fn floor_refusal(&self, purpose: &Purpose, index: usize) -> Option<Arrival> {
         if self.machine.core.highest().is_some() {
             return None;
@@ -244,8 +254,9 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
 
     /// A request has the highest token. `effects` are those of its raise, if it has brought that token.
     pub(super) fn accept_token(&mut self, effects: Effects, origin: impl Fn() -> O, now: Moment) {
-        // An arrival wakes others only by a raise.
-        if effects.wake {
+        // An arrival wakes others only if it shuts the door.
+        let has_raised = effects.wake;
+        if has_raised {
             let origin = origin();
             self.machine.draining_since.get_or_insert(now);
             self.machine.raised_by = Some(origin.clone());
@@ -254,7 +265,7 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
         if self.door.is_vacant() {
             self.occupy(origin());
         }
-        self.emit(effects);
+        self.pass_on(effects);
     }
 
     fn occupy(&mut self, origin: O) {

@@ -19,7 +19,7 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
         self.door.set_vacant(false);
         let hold = self.context.hold(None, now);
         let effects = self.machine.core.reset(self.door, token, now, hold);
-        self.emit(effects);
+        self.pass_on(effects);
     }
 
     pub(super) fn shut_out(&mut self, token: Token, format: TokenFormat, origin: O, now: Moment) {
@@ -29,7 +29,7 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
         self.door.set_vacant(true);
         let hold = self.context.hold(None, now);
         let effects = self.machine.core.raise(self.door, token, now, hold);
-        self.emit(effects);
+        self.pass_on(effects);
     }
 
     /// A gate that is away has nothing to drain. Its next join finds the want.
@@ -38,7 +38,7 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
             let (Want::Raise(level) | Want::Reset(level, _)) = want;
             self.machine.format.get_or_insert(level.format);
             let effects = self.follow(want, now);
-            self.emit(effects);
+            self.pass_on(effects);
         }
     }
 
@@ -69,19 +69,19 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
     pub(super) fn advance(&mut self, now: Moment) {
         let hold = self.hold_of_pending_change(now);
         let effects = self.machine.core.advance(self.door, now, hold);
-        self.emit(effects);
+        self.pass_on(effects);
     }
 
     pub(super) fn add_doubt(&mut self, until: Moment, now: Moment) {
         let hold = self.hold_of_pending_change(now);
         let effects = self.machine.core.doubt(self.door, until, now, hold);
-        self.emit(effects);
+        self.pass_on(effects);
     }
 
     pub(super) fn remove_doubt(&mut self, until: Moment, now: Moment) {
         let hold = self.hold_of_pending_change(now);
         let effects = self.machine.core.prove(self.door, until, now, hold);
-        self.emit(effects);
+        self.pass_on(effects);
     }
 
     fn hold_of_pending_change(&self, now: Moment) -> Moment {
@@ -94,7 +94,7 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
     }
 
     /// Turns the effects of the fence's core into those of the machine.
-    pub(super) fn emit(&mut self, effects: Effects) {
+    pub(super) fn pass_on(&mut self, effects: Effects) {
         if effects.wake {
             self.effects.push(ResourceEffect::WakeAll);
         }
@@ -154,7 +154,7 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
             LedgerAnswer::Done => self.conclude(persist, &self.standing_after(persist), now, hold),
             LedgerAnswer::Shared(standing) => self.conclude(persist, &standing, now, hold),
         };
-        self.emit(effects);
+        self.pass_on(effects);
     }
 
     /// The ledger of a single gate stores what it gets, and records the use with it.

@@ -34,12 +34,12 @@ pub(crate) enum ResourceEffect<O> {
     Notify(Notification<O>),
 }
 
-/// News for logs, metrics and the texts of refusals. No decision about a request depends on it.
+/// News for the rest of the gate: for the log, the metrics, the texts of refusals and the watch. The machine needs no answer.
 #[derive(Debug)]
 pub(crate) enum Notification<O> {
     /// A token was refused at this fence.
     Refused,
-    /// A request at this gate has brought a higher token.
+    /// A request at this gate has brought a higher token. The watch has to follow the resource's lock from now on.
     RaiseBegun(O),
     /// A raise that began at this gate is durable.
     RaiseDone(FinishedRaise<O>),
@@ -53,7 +53,7 @@ pub(crate) enum Notification<O> {
     RaisedElsewhere,
     /// A holder has come to a vacant fence. `mark` is `None` if a pending raise will name the holder.
     Occupied { mark: Option<Token>, origin: O },
-    /// A join has found its own offer as the mark, so the holder has come back.
+    /// A join has found its own offer as the mark, so the holder has come back. Brief uses should last longer.
     HolderReturned,
     /// The door has opened after a change that took this long.
     Drained(Duration),

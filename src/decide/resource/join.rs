@@ -9,39 +9,32 @@ use crate::decide::crew::{Level, Purpose, Standing};
 use crate::decide::fence::{Claim, Comparison, Effects};
 
 impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
-    pub(super) fn fetch_mark(&mut self, format: TokenFormat, now: Moment) {
+    pub(super) fn fetch_mark(&mut self, format: TokenFormat) {
         self.machine.format.get_or_insert(format);
-        let purpose = Purpose {
-            format,
-            ..Purpose::ANY
-        };
-        self.start_join(purpose, true, None::<fn() -> O>, now);
+        if self.can_start_join() {
+            self.start_join(JoinRequest {
+                purpose: Purpose {
+                    format,
+                    ..Purpose::ANY
+                },
+                is_operator: false,
+                offered_by: None,
+            });
+        }
     }
 
-    /// Does nothing if the gate has joined, or is joining. With `offered_by`, the join may raise the mark too.
-    pub(super) fn start_join(
-        &mut self,
-        mut purpose: Purpose,
-        is_operator: bool,
-        offered_by: Option<impl FnOnce() -> O>,
-        now: Moment,
-    ) {
-        if !self.is_away() || self.machine.is_joining() {
-            return;
-        }
+    pub(super) fn can_start_join(&self) -> bool {
+        self.is_away() && !self.machine.is_joining()
+    }
+
+    pub(super) fn start_join(&mut self, request: JoinRequest<O>) {
         self.machine.join = JoinState::Pending;
-        if offered_by.is_some() {
-            purpose.offer = self.offer_of(&purpose, now);
-        }
-        self.effects.push(ResourceEffect::Join(JoinRequest {
-            purpose,
-            is_operator,
-            offered_by: purpose.offer.and(offered_by).map(|origin| origin()),
-        }));
+        self.effects.push(ResourceEffect::Join(request));
     }
 
-    /// A shared ledger makes an offer the mark at once. It doesn't know the writes that only this gate waits for.
-    fn offer_of(&self, purpose: &Purpose, now: Moment) -> Option<Level> {
+    /// The token that a join may raise the mark to. A shared ledger does that at once, so there is no offer while this
+    /// gate waits for writes that the ledger doesn't know of.
+    pub(super) fn offer_of(&self, purpose: &Purpose, now: Moment) -> Option<Level> {
         let Claim::Token(token) = purpose.claim else {
             return None;
         };
@@ -107,7 +100,7 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
         }
         // Before the effects, because the offer decides whether the want is this gate's own raise.
         self.note_offer(request, reply);
-        self.emit(effects);
+        self.pass_on(effects);
     }
 
     fn cache_mark(&mut self, standing: &Standing, format: TokenFormat, asked_at: Moment) {

@@ -129,7 +129,7 @@ impl<'a, O: Clone, C: ResourceContext> Transition<'a, O, C> {
             ResourceEvent::Advance => self.advance(now),
             ResourceEvent::AnswerLost { until } => self.add_doubt(until, now),
             ResourceEvent::DoubtProven { until } => self.remove_doubt(until, now),
-            ResourceEvent::FetchMark { format } => self.fetch_mark(format, now),
+            ResourceEvent::FetchMark { format } => self.fetch_mark(format),
             ResourceEvent::Joined {
                 request,
                 answer,

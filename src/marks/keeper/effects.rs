@@ -106,7 +106,8 @@ impl Keeper {
         deferred
     }
 
-    /// This only puts a command into a queue. After the lock, it could overtake the next join, and delete that one's use.
+    /// This only puts a command into a queue. After the lock's release, it could come behind the next join, and delete
+    /// that join's use.
     fn leave_at_once(&self, name: &str) {
         if let Presence::Shared(crew) = self.ledger.footprint().presence {
             crew.leave(NameId::of(name));
@@ -134,7 +135,7 @@ impl Keeper {
     }
 }
 
-// ---- after the lock
+// ---- after the lock's release
 
 impl Keeper {
     /// Does the rest. The caller holds no lock.
@@ -149,7 +150,7 @@ impl Keeper {
             .for_each(Waker::wake);
         for effect in std::mem::take(&mut deferred.effects) {
             match effect {
-                // Only a finding or the end of a link ends a wait without a time.
+                // This wait has no fixed end. Proof, or the end of a rename, advances the fence.
                 ResourceEffect::SetTimer(Moment::NEVER) => {}
                 ResourceEffect::SetTimer(at) => self.timer.at(at, key),
                 ResourceEffect::Join(request) => {

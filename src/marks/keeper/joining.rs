@@ -67,7 +67,7 @@ impl Keeper {
             self.in_use.add(join.key, &join.name);
         }
         let event = ResourceEvent::Joined {
-            answer: self.answer_to(&join, result),
+            answer: self.join_answer(&join, result),
             may_raise: join.request.has_offer() && self.is_owner() && !self.issuers.must_confirm(&join.name),
             request: join.request,
         };
@@ -86,14 +86,14 @@ impl Keeper {
     }
 
     /// The ledger's result as the machine takes it. A failure goes to the log.
-    fn answer_to(
+    fn join_answer(
         &self,
         join: &PendingJoin,
         result: Result<Option<CrewReply>, StoreError>,
     ) -> LedgerAnswer<JoinReply> {
         match result {
             Ok(None) => LedgerAnswer::Done,
-            Ok(Some(reply)) => LedgerAnswer::Shared(self.reply_to(join, &reply)),
+            Ok(Some(reply)) => LedgerAnswer::Shared(self.complete_reply(join, &reply)),
             Err(error) => {
                 log_failure(&join.name, &error);
                 LedgerAnswer::Failed
@@ -101,7 +101,8 @@ impl Keeper {
         }
     }
 
-    fn reply_to(&self, join: &PendingJoin, reply: &CrewReply) -> JoinReply {
+    /// Adds what the watch knows of the resource's lock. A mark that the request can't be compared with goes to the log.
+    fn complete_reply(&self, join: &PendingJoin, reply: &CrewReply) -> JoinReply {
         let mark = reply.standing.mark;
         let conflict = join.request.conflict_with(mark);
         if let Some(format) = conflict {
