@@ -41,7 +41,7 @@ impl World {
             }],
             lost: 0,
             known: 0,
-            floor: None,
+            floor: state.store.floor,
         };
         self.execute(state, 0, &transaction);
         match command {

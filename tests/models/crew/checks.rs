@@ -14,7 +14,7 @@ pub enum Rule {
     MarksRise,
     /// No mark changes while a run that has recorded no uses may still write.
     Hold,
-    /// A reset happens at most once, and it has happened when the operator gets the answer.
+    /// A reset sets its own token, at most once. It has happened when the operator gets the answer.
     ResetOnce,
     /// A gate that only refuses requests for a resource never uses it, so nobody waits for it after its crash.
     NoUseToRefuse,
@@ -22,9 +22,10 @@ pub enum Rule {
     UseIsRecorded,
     /// A request that needs a lock service's confirmation raises nothing before it.
     ConfirmedFirst,
-    /// A token that is too far above all others never becomes the mark.
-    MaxStep,
-    /// A cached mark refuses only what the store would have refused a moment ago.
+    /// A token never becomes the mark if its request is stale at another resource, or is beyond its `max_step`.
+    RefusedRaisesNothing,
+    /// A cached mark refuses only what the store would have refused a moment ago. A failed join refuses only the requests
+    /// that have waited.
     RefusalsAreFresh,
     /// No assertion of the gate's code fails.
     Assertions,
@@ -45,7 +46,7 @@ impl Rule {
         Rule::NoUseToRefuse,
         Rule::UseIsRecorded,
         Rule::ConfirmedFirst,
-        Rule::MaxStep,
+        Rule::RefusedRaisesNothing,
         Rule::RefusalsAreFresh,
         Rule::Assertions,
     ];

@@ -24,6 +24,7 @@ mod search;
 mod shell;
 mod steps;
 mod store;
+mod trace;
 mod world;
 mod worlds;
 
@@ -61,7 +62,9 @@ fn explore(worlds: Vec<(&str, World)>) {
                     "{name}: a request never gets through"
                 );
             }
-            Err(Violation { rule, way }) => failed.push(format!("{name} breaks {rule:?}: {way:?}")),
+            Err(Violation { rule, way }) => {
+                failed.push(format!("{name} breaks {rule:?}:\n{}", world.trace(&way)))
+            }
         }
     }
     assert!(failed.is_empty(), "{}", failed.join("\n"));
@@ -86,7 +89,8 @@ fn the_rules_hold_on_random_walks_with_three_gates_and_two_resources() {
     let (start, mut coverage) = (Instant::now(), Coverage::default());
     for seed in first..first + walks {
         if let Err(Violation { rule, way }) = walk(seed, None, &mut coverage) {
-            panic!("FENCEGATE_SEED={seed} breaks {rule:?}: {way:?}");
+            let trace = random_world(seed).0.trace(&way);
+            panic!("FENCEGATE_SEED={seed} breaks {rule:?}:\n{trace}");
         }
     }
     println!("{walks} walks, {} steps, {:.1?}", coverage.steps, start.elapsed());
@@ -94,12 +98,14 @@ fn the_rules_hold_on_random_walks_with_three_gates_and_two_resources() {
 
 /// Walks through the world of this seed.
 fn walk(seed: u64, mutant: Option<Mutant>, coverage: &mut Coverage) -> Result<(), Violation> {
+    let (world, random) = random_world(seed);
+    World { mutant, ..world }.walk(random, coverage)
+}
+
+/// With the random numbers for its walk.
+fn random_world(seed: u64) -> (World, Random) {
     let mut random = Random(seed << 32);
-    let world = World {
-        mutant,
-        ..worlds::random(&mut random)
-    };
-    world.walk(random, coverage)
+    (worlds::random(&mut random), random)
 }
 
 // ---- the mistakes that the search must find
@@ -147,7 +153,7 @@ fn a_transaction_that_tests_too_little_is_found() {
         ],
     );
     must_find(
-        &worlds::without_offers(worlds::three_holders()),
+        &worlds::with_confirmation(worlds::three_holders()),
         &[(Mutant::NoTestOfTheWant, Rule::MarksRise)],
     );
     must_find(
@@ -293,7 +299,7 @@ fn a_raise_that_never_ends_and_a_key_that_stays_are_found() {
 #[test]
 fn a_request_or_a_raise_that_nothing_wakes_is_found() {
     must_find(
-        &worlds::without_offers(worlds::three_holders()),
+        &worlds::with_confirmation(worlds::three_holders()),
         &[
             (Mutant::NoWakeUpAfterAJoin, Rule::Finishes),
             (Mutant::NoWakeUpAfterAChange, Rule::Finishes),
@@ -317,11 +323,11 @@ fn a_refusal_that_is_too_old_and_a_raise_that_is_not_allowed_are_found() {
         &worlds::bounded_steps(),
         &[
             (Mutant::KeepsACachedMark, Rule::RefusalsAreFresh),
-            (Mutant::IgnoresMaxStep, Rule::MaxStep),
+            (Mutant::IgnoresMaxStep, Rule::RefusedRaisesNothing),
         ],
     );
     must_find(
-        &worlds::without_offers(worlds::three_holders()),
+        &worlds::with_confirmation(worlds::three_holders()),
         &[(Mutant::SkipsConfirmation, Rule::ConfirmedFirst)],
     );
 }

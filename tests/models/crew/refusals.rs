@@ -23,13 +23,21 @@ impl World {
             || !self.resets.is_empty()
     }
 
+    /// Whether a lift, or a request that some run admits, can bring this token.
+    pub fn may_raise_to(&self, resource: usize, token: Token) -> bool {
+        let brings = |request: &Request| request.claims[resource] == Some(Claim::Token(token));
+        let mut requests = self.requests.iter();
+        self.faults.lifts > 0 || requests.any(|request| brings(request) && !self.never_admits(request))
+    }
+
     fn always_refuses(&self, resource: usize, claim: Claim) -> bool {
-        let is_stale = self.resets.is_empty() && refuses(self.marks[resource].map(Token), claim, None);
+        let first = self.marks[resource].or(self.floor).map(Token);
+        let is_stale = self.resets.is_empty() && refuses(first, claim, None);
         is_stale || matches!(claim, Claim::Token(token) if self.is_out_of_reach(resource, token))
     }
 
     /// Whether `max_step` keeps this token from becoming the mark, whichever other tokens come first.
-    pub fn is_out_of_reach(&self, resource: usize, token: Token) -> bool {
+    fn is_out_of_reach(&self, resource: usize, token: Token) -> bool {
         let Some(mark) = self.marks[resource] else {
             return false;
         };

@@ -25,7 +25,7 @@ impl World {
             self.carry_out(state, request.gate, resource, effects);
         }
         let flight = &mut state.flights[at];
-        flight.phase = Phase::Waiting;
+        let has_waited = std::mem::replace(&mut flight.phase, Phase::Waiting) == Phase::Waiting;
         match outcome {
             _ if outcome.has_to_wait() => {
                 flight.wait.is_woken = false;
@@ -39,6 +39,7 @@ impl World {
             ArrivalOutcome::Compared(Arrival::Admitted) => self.send(state, at),
             ArrivalOutcome::Compared(_) => *flight = Flight::ENDED,
             ArrivalOutcome::Away(refusal) => {
+                state.require(Rule::RefusalsAreFresh, has_waited || refusal != Arrival::Unstored);
                 self.check_cached_refusal(state, at, refusal);
                 state.flights[at] = Flight::ENDED;
             }

@@ -17,25 +17,32 @@ use crate::decide::resource::ResourceEvent;
 /// One step. A lone number is the index of a request, a reset or a gate. A gate comes before its resource.
 #[derive(Clone, Copy, Debug)]
 pub enum Action {
+    /// A request arrives for the first time.
     Request(usize),
     ArriveAgain(usize),
     GiveUp(usize),
+    /// The backend answers a write.
     Answer(usize),
     LoseAnswer(usize),
+    /// The gate learns that its write in doubt has settled.
     Prove(usize),
     Reset(usize),
-    /// With the resources as bits.
+    /// The store carries out a gate's next transaction for these resources, which are given as bits.
     Transact(usize, u8),
-    /// With the resources as bits.
+    /// The same transaction gets no answer.
     TimeOut(usize, u8),
+    /// A slow answer of the store reaches its gate.
     Receive(usize),
-    /// With the index among the gate's late transactions.
+    /// A transaction without an answer takes effect. With its index among the gate's late transactions.
     Land(usize, usize),
-    /// With the index among the commands of a single gate.
+    /// The ledger of a single gate carries out the command with this index.
     StoreCommand(usize),
     FailCommand(usize),
+    /// A fence asks the store again after a failure.
     Retry(usize, usize),
+    /// A slow announcement reaches the gate's queue of commands.
     Announce(usize),
+    /// A gate hears of the present want.
     Hear(usize, usize),
     /// The want has gone that a seat waits for.
     HearOfEnd(usize, usize),
@@ -44,12 +51,12 @@ pub enum Action {
     LeaveIdle(usize, usize),
     /// Another gate deletes the keys of this one.
     ClearUp(usize),
-    /// With the resource.
+    /// Some gate finishes the want of this resource, which has no users.
     FinishOrphan(usize),
-    /// With the resource.
+    /// Some gate plans to shut out the holder of this resource, without joining it.
     PlanLift(usize),
     LandLift,
-    /// With the resource.
+    /// The floor rises to the mark of this resource, so that [`Action::Forget`] may delete the mark.
     RaiseFloor(usize),
     Forget,
     Crash(usize),
@@ -60,7 +67,9 @@ pub enum Action {
     HearOfLost(usize),
     /// A retired gate records that it has stopped cleanly.
     ReportSettled(usize),
+    /// `settle_after` and `owner_ttl` go by.
     Tick,
+    /// The lifetime of a cached mark goes by.
     Delay,
 }
 
@@ -82,7 +91,7 @@ impl World {
             revision: Revision(1),
             last: Rank {
                 resets: 0,
-                token: mark.map(Token),
+                token: mark.or(self.floor).map(Token),
             },
             ..Resource::default()
         };
@@ -95,12 +104,13 @@ impl World {
         };
         let gate = Gate {
             places: self.marks.iter().map(place).collect(),
+            floor: self.floor.map(Token),
             ..Gate::default()
         };
         let mut state = State {
             store: Store {
                 resources: self.marks.iter().map(resource).collect(),
-                floor: None,
+                floor: self.floor.map(Token),
                 is_held: self.is_held,
             },
             gates: vec![gate; self.gates],

@@ -1,6 +1,7 @@
 //! The store: it carries out the acts of a transaction, and keeps a gate's transactions in their order.
 
 use crate::decide::crew::{Act, Level, Test, View};
+use fencegate::base::Token;
 use fencegate::decide::owner::Revision;
 
 use super::checks::Rule;
@@ -54,7 +55,10 @@ impl World {
             for act in chosen {
                 match act {
                     Act::Mark(level) => {
-                        state.require(Rule::MaxStep, !self.is_out_of_reach(part.resource, level.token));
+                        state.require(
+                            Rule::RefusedRaisesNothing,
+                            is_reset || self.may_raise_to(part.resource, level.token),
+                        );
                         write_mark(state, part.resource, *level, is_reset);
                     }
                     Act::Audit if self.breaks(Mutant::NoAudit) => {}
@@ -62,6 +66,8 @@ impl World {
                         let order = part.audit.expect("a reset comes with its entry");
                         state.orders[order].audits += 1;
                         state.require(Rule::ResetOnce, state.orders[order].audits == 1);
+                        let mark = state.store.resources[part.resource].last.token;
+                        state.require(Rule::ResetOnce, mark == Some(Token(self.resets[order].token)));
                     }
                     _ => self.write(state, gate, part.resource, act),
                 }

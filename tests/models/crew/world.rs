@@ -20,8 +20,10 @@ pub struct World {
     pub gates: usize,
     /// The only gate has a ledger of its own; see `alone.rs`.
     pub is_alone: bool,
-    /// The first mark of each resource. All resources have the same floor.
+    /// The first mark of each resource.
     pub marks: Vec<Option<u128>>,
+    /// The first floor. All resources have the same one.
+    pub floor: Option<u128>,
     /// The gates that have joined at the start, each with the resource.
     pub users: Vec<(usize, usize)>,
     pub requests: Vec<Request>,

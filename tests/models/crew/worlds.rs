@@ -74,7 +74,7 @@ pub fn three_holders() -> World {
 }
 
 /// The same world, with `confirm`, so that no first join raises a mark or writes a want.
-pub fn without_offers(mut world: World) -> World {
+pub fn with_confirmation(mut world: World) -> World {
     for request in &mut world.requests {
         request.needs_confirmation = true;
     }
@@ -198,6 +198,20 @@ pub fn two_resources() -> World {
             vec![both(write(0, 0), 1, 2), both(write(1, 0), 2, 2)],
             Faults::default(),
         )
+    }
+}
+
+/// One request is stale at the first resource, and has a higher token for the second. The store fails.
+pub fn half_stale() -> World {
+    let requests = vec![
+        with_tokens(read(1, 0), [Some(1), Some(5)]),
+        read(1, 2),
+        read(1, 2),
+    ];
+    World {
+        marks: vec![Some(2), Some(1)],
+        keeps_idle_machines: true,
+        ..pair(requests, faults(|most| most.store_failures = 1))
     }
 }
 
@@ -340,11 +354,25 @@ pub fn single_gate_after_a_crash() -> World {
     })
 }
 
+/// The same gate has forgotten a mark. Two requests are below its floor, and one is not.
+pub fn single_gate_with_a_floor() -> World {
+    let requests = vec![write(0, 2), write_without_token(0, true), write(0, 3)];
+    alone(World {
+        marks: vec![None],
+        floor: Some(3),
+        has_early_cleanup: true,
+        ..pair(requests, faults(|most| most.store_failures = 1))
+    })
+}
+
 /// The small worlds, each with its name.
 pub fn small() -> Vec<(&'static str, World)> {
     vec![
         ("three holders", three_holders()),
-        ("three holders without offers", without_offers(three_holders())),
+        (
+            "three holders with confirmation",
+            with_confirmation(three_holders()),
+        ),
         ("impatient holder", impatient_holder()),
         ("early leaves", early_leaves()),
         ("first token", first_token()),
@@ -359,8 +387,9 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("reset and raise", reset_and_raise()),
         ("two resets", two_resets()),
         ("two resources", two_resources()),
+        ("half stale", half_stale()),
         ("forgetting", forgetting()),
-        ("forgetting without offers", without_offers(forgetting())),
+        ("forgetting with confirmation", with_confirmation(forgetting())),
         ("held", held()),
         ("lift", lift()),
         ("refusal and reset", refusal_and_reset()),
@@ -369,6 +398,7 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("unused offers", unused_offers()),
         ("single gate", single_gate()),
         ("single gate after a crash", single_gate_after_a_crash()),
+        ("single gate with a floor", single_gate_with_a_floor()),
         ("three gates and two resources", three_gates_and_two_resources()),
     ]
 }
@@ -460,6 +490,7 @@ pub fn random(random: &mut Random) -> World {
     let world = World {
         gates: 3,
         is_alone: false,
+        floor: None,
         marks: (0..2).map(|_| (below(3) > 0).then_some(1)).collect(),
         users: (0..6)
             .filter(|_| below(2) == 0)
