@@ -177,11 +177,15 @@ fn compare_and_raise<O: Clone, C: ResourceContext>(
     origin: impl Fn(usize) -> O,
     now: Moment,
 ) -> Arrival {
-    let holds = parts.iter().map(|part| part.transition.context.hold(None, now));
-    let holds: SmallVec<[Moment; 2]> = holds.collect();
-    let mut parties: SmallVec<[Party<'_>; 1]> = parts.iter_mut().map(ArrivalPart::as_party).collect();
+    let mut holds: SmallVec<[Moment; 2]> = SmallVec::new();
+    let mut parties: SmallVec<[Party<'_>; 1]> = SmallVec::new();
+    for part in &mut *parts {
+        holds.push(part.transition.context.hold(None, now));
+        parties.push(part.as_party());
+    }
     let mut arrival = fence::arrive_held(&mut parties, may_wait, now, |index| holds[index]);
-    let effects: SmallVec<[Effects; 1]> = parties.into_iter().map(|party| party.effects).collect();
+    let effects: SmallVec<[Effects; 1]> = parties.iter().map(|party| party.effects).collect();
+    drop(parties);
     if arrival == Arrival::Admitted && parts.iter().any(ArrivalPart::recheck_link) {
         arrival = match may_wait {
             true => Arrival::Waits { raised: false },

@@ -211,7 +211,9 @@ impl<'k> Admission<'k, '_> {
     fn arrive(&mut self, waker: &Waker) -> (ArrivalOutcome, SmallVec<[Deferred; 1]>) {
         let keeper = self.keeper;
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
+        let mut accesses: SmallVec<[Access; 8]> = SmallVec::new();
         for wait in &mut self.waits {
+            accesses.push(wait.access);
             wait.fence.door.touch();
             let mut slot = wait.fence.active();
             let ask = &self.asks[wait.index];
@@ -225,27 +227,26 @@ impl<'k> Admission<'k, '_> {
                 waiter: &mut wait.waiter,
             });
         }
-        let accesses: SmallVec<[Access; 8]> = locked.iter().map(|wait| wait.access).collect();
-        let origin = |part: usize| {
-            keeper
-                .raises
-                .source(self.statement.as_ref(), self.by, accesses[part])
-        };
+        let statement = self.statement.as_ref();
+        let origin = |part: usize| keeper.raises.source(statement, self.by, accesses[part]);
         let mut parts: SmallVec<[_; 1]> = locked.iter_mut().map(|wait| wait.as_part(keeper)).collect();
         let outcome = resource::arrive(&mut parts, &mut self.request, origin, keeper.clock.now());
         let effects: SmallVec<[_; 1]> = parts.into_iter().map(ArrivalPart::into_effects).collect();
-        let finished = locked.iter_mut().zip(effects);
-        let deferred = finished.map(|(wait, effects)| wait.finish(keeper, effects, &outcome, waker));
-        let deferred = deferred.collect();
+        let mut deferred = SmallVec::new();
+        for (wait, effects) in locked.iter_mut().zip(effects) {
+            deferred.push(wait.finish(keeper, effects, &outcome, waker));
+        }
         (outcome, deferred)
     }
 
     fn carry_out(&mut self, deferred: SmallVec<[Deferred; 1]>) {
         for (wait, mut deferred) in self.waits.iter().zip(deferred) {
-            if deferred.has_raised() {
+            if deferred.has_raised {
                 self.check_order(&self.asks[wait.index]);
             }
-            deferred.report_offer_to(&mut self.offer_flag);
+            if deferred.has_offer {
+                deferred.offer_flag = Some(self.offer_flag.get_or_insert_default().clone());
+            }
             self.keeper.carry_out(&wait.fence, deferred);
         }
     }
@@ -376,7 +377,7 @@ impl LockedWait<'_, '_> {
         // Before this request registers itself, since it need not wake itself.
         let deferred = keeper.defer(self.fence, active, effects);
         let is_holder = outcome.has_accepted_tokens() && !self.ask.is_bare();
-        if deferred.has_raised() || deferred.has_occupied() || is_holder && self.access != Access::Read {
+        if deferred.has_raised || deferred.has_occupied || is_holder && self.access != Access::Read {
             self.fence.set_only_read(self.access == Access::Read);
         }
         if outcome.has_to_wait() {

@@ -22,41 +22,16 @@ pub(super) struct Deferred {
     format: TokenFormat,
     /// The audit entry of the reset that goes to the ledger, or that has become durable.
     audit: Option<Box<Audit>>,
-    offer_flag: Option<OfferFlag>,
+    /// A request at this gate has brought a higher token.
+    pub(super) has_raised: bool,
+    /// A holder has come to a vacant fence.
+    pub(super) has_occupied: bool,
+    /// There is a join with an offer. It will report to `offer_flag`.
+    pub(super) has_offer: bool,
+    pub(super) offer_flag: Option<OfferFlag>,
 }
 
 impl Deferred {
-    /// Whether a request at this gate has brought a higher token.
-    pub(super) fn has_raised(&self) -> bool {
-        self.notifications().any(|notification| {
-            matches!(
-                notification,
-                Notification::RaiseBegun(_) | Notification::RaisedByJoin { .. }
-            )
-        })
-    }
-
-    /// Whether a holder has come to a vacant fence.
-    pub(super) fn has_occupied(&self) -> bool {
-        self.notifications()
-            .any(|notification| matches!(notification, Notification::Occupied { .. }))
-    }
-
-    /// If there is a join with an offer, it will report to `flag`. The flag is made for the first such join.
-    pub(super) fn report_offer_to(&mut self, flag: &mut Option<OfferFlag>) {
-        let mut effects = self.effects.iter();
-        if effects.any(|effect| matches!(effect, ResourceEffect::Join(request) if request.has_offer())) {
-            self.offer_flag = Some(flag.get_or_insert_default().clone());
-        }
-    }
-
-    fn notifications(&self) -> impl Iterator<Item = &Notification<Source>> {
-        self.effects.iter().filter_map(|effect| match effect {
-            ResourceEffect::Notify(notification) => Some(notification),
-            _ => None,
-        })
-    }
-
     fn name(&self) -> &Arc<str> {
         self.name
             .as_ref()
@@ -80,6 +55,9 @@ impl Keeper {
             effects: Vec::new(),
             wakers: Vec::new(),
             audit: None,
+            has_raised: false,
+            has_occupied: false,
+            has_offer: false,
             offer_flag: None,
         };
         for effect in &effects {
@@ -95,11 +73,11 @@ impl Keeper {
                     fence.set_only_read(false);
                     deferred.audit = active.finish_reset().map(Box::new);
                 }
-                ResourceEffect::Notify(notification) => self.note_at_fence(fence, active, notification),
-                ResourceEffect::Join(_)
-                | ResourceEffect::Announce(_)
-                | ResourceEffect::Persist(_)
-                | ResourceEffect::SetTimer(_) => {}
+                ResourceEffect::Notify(notification) => {
+                    self.note_at_fence(fence, active, notification, &mut deferred);
+                }
+                ResourceEffect::Join(request) => deferred.has_offer = request.has_offer(),
+                ResourceEffect::Announce(_) | ResourceEffect::Persist(_) | ResourceEffect::SetTimer(_) => {}
             }
         }
         deferred.effects = effects;
@@ -119,12 +97,18 @@ impl Keeper {
         fence: &Fence<'_>,
         active: &mut ActiveFence,
         notification: &Notification<Source>,
+        deferred: &mut Deferred,
     ) {
         match notification {
             Notification::Refused => active.refused += 1,
-            Notification::RaiseBegun(origin)
-            | Notification::RaisedByJoin { origin, .. }
-            | Notification::Occupied { origin, .. } => fence.set_only_read(origin.raiser.read),
+            Notification::RaiseBegun(origin) | Notification::RaisedByJoin { origin, .. } => {
+                fence.set_only_read(origin.raiser.read);
+                deferred.has_raised = true;
+            }
+            Notification::Occupied { origin, .. } => {
+                fence.set_only_read(origin.raiser.read);
+                deferred.has_occupied = true;
+            }
             Notification::RaisedElsewhere => {
                 fence.set_only_read(false);
                 self.raises.forget(fence.key());
@@ -140,27 +124,28 @@ impl Keeper {
 impl Keeper {
     /// Does the rest. The caller holds no lock.
     pub(super) fn carry_out(self: &Arc<Self>, fence: &Fence<'_>, mut deferred: Deferred) {
+        if deferred.effects.is_empty() {
+            return;
+        }
         let key = fence.key();
         // Before the wake-ups, so that the log has a raise before its first request.
         for effect in &deferred.effects {
             self.report_effect(key, effect, &deferred);
         }
-        std::mem::take(&mut deferred.wakers)
-            .into_iter()
-            .for_each(Waker::wake);
-        for effect in std::mem::take(&mut deferred.effects) {
+        deferred.wakers.drain(..).for_each(Waker::wake);
+        for effect in &deferred.effects {
             match effect {
                 // This wait has no fixed end. Proof, or the end of a rename, advances the fence.
                 ResourceEffect::SetTimer(Moment::NEVER) => {}
-                ResourceEffect::SetTimer(at) => self.timer.at(at, key),
+                ResourceEffect::SetTimer(at) => self.timer.at(*at, key),
                 ResourceEffect::Join(request) => {
                     let offer_flag = deferred.offer_flag.take();
-                    self.join(key, Arc::clone(deferred.name()), request, offer_flag);
+                    self.join(key, Arc::clone(deferred.name()), request.clone(), offer_flag);
                 }
-                ResourceEffect::Announce(level) => self.announce(deferred.name(), level),
+                ResourceEffect::Announce(level) => self.announce(deferred.name(), *level),
                 ResourceEffect::Persist(own) => {
                     let audit = deferred.audit.take_if(|_| matches!(own, Some(Own::Reset(_))));
-                    self.persist(key, Arc::clone(deferred.name()), own, audit.map(|audit| *audit));
+                    self.persist(key, Arc::clone(deferred.name()), *own, audit.map(|audit| *audit));
                 }
                 ResourceEffect::Leave
                 | ResourceEffect::WakeAll

@@ -77,7 +77,7 @@ impl Keeper {
             .expect("a fence that joins keeps its active state");
         let deferred = self.handle(fence, active, event);
         // Under the lock, because the request reads the flag as soon as it is admitted.
-        if let Some(offer_flag) = join.offer_flag.filter(|_| deferred.has_raised()) {
+        if let Some(offer_flag) = join.offer_flag.filter(|_| deferred.has_raised) {
             offer_flag.set();
         }
         active::rest(&mut slot);

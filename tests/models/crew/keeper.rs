@@ -35,13 +35,13 @@ impl State {
 
 /// The model has no renames and no brief uses. Its lost sessions hold a change at the seat; see `lost.rs`.
 #[derive(Clone, Copy)]
-pub struct Context {
+pub struct ModelContext {
     is_shared: bool,
     floor: Option<Token>,
     hold: Moment,
 }
 
-impl ResourceContext for Context {
+impl ResourceContext for ModelContext {
     fn is_shared(&self) -> bool {
         self.is_shared
     }
@@ -70,10 +70,10 @@ impl ResourceContext for Context {
 // ---- events
 
 impl World {
-    pub fn context(&self, state: &State, gate: usize) -> Context {
+    pub fn context(&self, state: &State, gate: usize) -> ModelContext {
         // With several gates, the seat waits for the run before.
         let is_held = self.is_alone && state.store.is_held && !self.breaks(Mutant::IgnoresTheHold);
-        Context {
+        ModelContext {
             is_shared: !self.is_alone,
             floor: state.gates[gate]
                 .floor

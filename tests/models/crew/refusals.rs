@@ -3,7 +3,7 @@
 use fencegate::base::Token;
 
 use super::checks::Rule;
-use super::world::{Phase, Request, State, Wait, World};
+use super::world::{Phase, Request, RequestWait, State, World};
 use crate::decide::fence::{Arrival, Claim};
 
 impl World {
@@ -106,7 +106,7 @@ impl State {
             .filter(|flight| flight.phase == Phase::New)
         {
             for delays in &mut flight.wait.delays_since_refusable {
-                *delays = Wait::LONG_AGO.min(*delays + 1);
+                *delays = RequestWait::LONG_AGO.min(*delays + 1);
             }
         }
     }

@@ -5,7 +5,7 @@ use fencegate::base::{Moment, TokenFormat};
 use super::checks::Rule;
 use super::keeper::{NEVER, NEXT_TICK};
 use super::mutants::Mutant;
-use super::world::{Flight, Phase, Rank, Request, Session, State, Wait, World};
+use super::world::{Flight, Phase, Rank, Request, RequestWait, Session, State, World};
 use crate::decide::crew::Purpose;
 use crate::decide::fence::{Arrival, Claim};
 use crate::decide::resource::{
@@ -88,7 +88,7 @@ impl World {
     fn send(&self, state: &mut State, at: usize) {
         let request = self.requests[at];
         state.flights[at].phase = Phase::Ended;
-        state.flights[at].wait = Wait::NONE;
+        state.flights[at].wait = RequestWait::NONE;
         let own = &mut state.gates[request.gate];
         if request.is_write && self.needs_proof && own.session == Session::None {
             if own.retired_for.is_some() && !self.breaks(Mutant::RecordsWhileRetired) {

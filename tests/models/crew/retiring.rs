@@ -6,7 +6,7 @@ use fencegate::base::Moment;
 use fencegate::decide::owner::Validity;
 
 use super::mutants::Mutant;
-use super::world::{Flight, Gate, Phase, Session, State, Wait, World};
+use super::world::{Flight, Gate, Phase, RequestWait, Session, State, World};
 
 const TICK: Duration = Duration::from_secs(1);
 /// One tick of `owner_ttl`, and one of `settle_after`.
@@ -46,7 +46,7 @@ impl World {
         };
         for flight in self.flights_of(&mut state.flights, gate) {
             let may_land = flight.may_land != [None; 2];
-            flight.wait = Wait::NONE;
+            flight.wait = RequestWait::NONE;
             flight.phase = if may_land { Phase::InDoubt } else { Phase::Ended };
         }
         let orders = state.orders.iter_mut().zip(&self.resets);

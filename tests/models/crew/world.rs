@@ -305,7 +305,7 @@ pub struct Answer {
 #[derive(Clone, Copy, Hash, Debug)]
 pub struct Flight {
     pub phase: Phase,
-    pub wait: Wait,
+    pub wait: RequestWait,
     /// By resource: the rank of a write that can still take effect.
     pub may_land: [Option<Rank>; 2],
     pub case: Case,
@@ -314,7 +314,7 @@ pub struct Flight {
 impl Flight {
     pub const NEW: Flight = Flight {
         phase: Phase::New,
-        wait: Wait::NONE,
+        wait: RequestWait::NONE,
         may_land: [None; 2],
         case: Case::NONE,
     };
@@ -326,7 +326,7 @@ impl Flight {
 
 /// What there is to know of a request until it is admitted or refused.
 #[derive(Clone, Copy, Hash, Debug)]
-pub struct Wait {
+pub struct RequestWait {
     pub request: ArrivingRequest,
     /// By resource: whether the fence has its waker.
     pub is_registered: [bool; 2],
@@ -336,14 +336,14 @@ pub struct Wait {
     pub delays_since_refusable: [u8; 2],
 }
 
-impl Wait {
+impl RequestWait {
     pub const LONG_AGO: u8 = 2;
-    pub const NONE: Wait = Wait {
+    pub const NONE: RequestWait = RequestWait {
         request: ArrivingRequest::new(false),
         is_registered: [false; 2],
         is_woken: false,
         is_confirmed: false,
-        delays_since_refusable: [Wait::LONG_AGO; 2],
+        delays_since_refusable: [RequestWait::LONG_AGO; 2],
     };
 }
 
