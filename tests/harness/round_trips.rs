@@ -17,7 +17,7 @@ use crate::harness::gate::{Gate, Setup, ask, sleep_until, wait_until};
 use crate::harness::ports::incoming;
 
 /// For each try, how long answers are held.
-const HOLDS_MS: [u64; 10] = [20, 20, 40, 40, 80, 160, 320, 320, 640, 640];
+const HOLDS_MS: [u64; 10] = [20, 20, 40, 40, 80, 160, 320, 320, 640, 2560];
 
 /// A relay in front of a server.
 pub struct RoundTrips {
