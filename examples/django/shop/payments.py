@@ -6,14 +6,13 @@ from django.conf import settings
 from django.db import close_old_connections
 from django.shortcuts import get_object_or_404
 from fencegate import Fences
-from fencegate.redis import RedisLocks
 from redis import Redis
 
 from . import ledger
 from .ledger import Receipt
 from .models import Order
 
-locks = Fences(RedisLocks(Redis.from_url(settings.REDIS_URL), timeout=30, renew=True), share=False)
+locks = Fences.of(Redis.from_url(settings.REDIS_URL))
 executor = ThreadPoolExecutor(4)
 
 

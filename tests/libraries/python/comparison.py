@@ -14,18 +14,23 @@ from fencegate import (
 from fencegate.redis import RedisLocks
 from redis.exceptions import LockNotOwnedError
 
+only_first = pytest.mark.parametrize("set_up", ["first"])
+only_second = pytest.mark.parametrize("set_up", ["second"])
+
 
 class Lock:
     """`way` names the connections. Those of the control have no gate, no guard and no library."""
 
-    def __init__(self, form, client, timeout=600, renew=False, share=True):
-        self.form, self.client, self.timeout = form, client, timeout
+    def __init__(self, form, client, set_up, timeout=600, renew=False, share=True):
+        self.form, self.client, self.set_up, self.timeout = form, client, set_up, timeout
         self.is_plain = form == "plain"
         self.way = "plain" if self.is_plain else "pass"
-        self.fences = Fences(RedisLocks(client, timeout=timeout, renew=renew), share=share)
+        self.checks_origin = set_up == "first" and not self.is_plain
+        locks = RedisLocks(client, timeout=timeout, renew=renew)
+        self.fences = Fences(locks, share=share) if set_up == "first" else Fences.of(locks)
 
     def changed(self, **options):
-        return Lock(self.form, self.client, **options)
+        return Lock(self.form, self.client, self.set_up, **options)
 
     def __call__(self, name, using):
         if self.is_plain:

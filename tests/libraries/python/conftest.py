@@ -60,9 +60,15 @@ def world():
         yield world
 
 
+@pytest.fixture(params=["first", "second"])
+def set_up(request):
+    return request.param
+
+
 @pytest.fixture
-def fences(world):
-    return Fences(RedisLocks(world.redis, timeout=600), headers_only=True)
+def fences(world, set_up):
+    make = Fences if set_up == "first" else Fences.of
+    return make(RedisLocks(world.redis, timeout=600), headers_only=True)
 
 
 @pytest.fixture
@@ -80,9 +86,22 @@ def other(world, store):
     return Row(world, store)
 
 
-@pytest.fixture(params=["plain", "hold", "transaction"])
+@pytest.fixture(params=["plain", "hold", "transaction", "hold-second", "transaction-second"])
 def lock(request, world):
-    return Lock(request.param, world.redis)
+    form, _, set_up = request.param.partition("-")
+    return Lock(form, world.redis, set_up or "first")
+
+
+@pytest.fixture(params=["plain", "test-hold", "test-transaction", "gate-hold", "gate-transaction"])
+def mode(request, world, monkeypatch):
+    """The plain lock, and the advised set-up in test mode and behind the gate."""
+    place, _, form = request.param.partition("-")
+    lock = Lock(form or "plain", world.redis, "second")
+    if place == "test":
+        # Nothing public turns the mode off again.
+        monkeypatch.setattr("fencegate._test_mode.is_on", True)
+        lock.way = "test"
+    return lock
 
 
 @pytest.fixture(scope="session")

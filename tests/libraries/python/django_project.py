@@ -18,6 +18,7 @@ def set_up(world):
         for way in ("pass", "deny", "direct", "observe", "relay"):
             databases[f"{store}-{way}"] = login | {"PORT": world.port[store, way]}
         databases[f"{store}-plain"] = databases[f"{store}-direct"] | {"OPTIONS": WITHOUT_GUARD[store]}
+        databases[f"{store}-test"] = dict(databases[f"{store}-direct"])
         databases[f"{store}-manual-pass"] = databases[f"{store}-pass"] | {"AUTOCOMMIT": False}
         databases[f"{store}-manual"] = databases[f"{store}-deny"] | {"AUTOCOMMIT": False}
     pool = {"pool": {"min_size": 1}, "server_side_binding": True} if os.environ.get("DJANGO_DRIVER") != "psycopg2" else {}

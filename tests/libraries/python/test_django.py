@@ -8,6 +8,7 @@ from contextlib import ExitStack, suppress
 
 import pytest
 from asgiref.sync import async_to_sync
+from comparison import only_first
 from django.db import IntegrityError, OperationalError, connections, transaction
 from django.db.models import F
 from django.db.transaction import atomic
@@ -214,6 +215,7 @@ def test_instance_from_before_the_lock_needs_a_refresh(fences, store, row):
 
 
 @only_postgres
+@only_first
 def test_values_from_before_the_lock_are_not_saved(fences, db, row, other):
     with fences.hold(row.name):
         cached = pickle.dumps(orders(db).get(id=row.id))

@@ -8,7 +8,7 @@ from unittest import mock
 
 import pytest
 from asgiref.sync import async_to_sync
-from comparison import once, retry
+from comparison import once, only_first, retry
 from django.db import IntegrityError, connections, transaction
 from django.db.models import F, signals
 from django.db.transaction import TransactionManagementError, atomic
@@ -139,14 +139,15 @@ def test_iterator_from_before_the_lock_loses_no_update(lock, db, row, other, kin
     rows = query.iterator() if kind == "query" else orders(db).raw(*query.query.get_compiler(db).as_sql()).iterator()
     next(rows)
     other.take_over()
-    with nullcontext() if lock.is_plain else pytest.raises(UsageError, match="refresh_from_db"), lock(other.name, db):
+    with pytest.raises(UsageError, match="refresh_from_db") if lock.checks_origin else nullcontext(), lock(other.name, db):
         [order] = rows
         order.paid += 1
         order.save()
-    assert other.paid == (1 if lock.is_plain else 100)
+    assert other.paid == (100 if lock.checks_origin else 1)
 
 
 @only_postgres
+@only_first
 def test_async_iterator_from_before_the_lock_loses_no_update(fences, row, other):
     async def work():
         rows = orders("postgres-pass").filter(id__in=[row.id, other.id]).order_by("id").aiterator(chunk_size=1)
@@ -172,7 +173,7 @@ def test_model_with_a_field_tracker_is_saved_after_a_refresh(lock, db, row):
     order = orders(db, "TrackedOrder").get(id=row.id)
     row.take_over()
     with lock(row.name, db):
-        if not lock.is_plain:
+        if lock.checks_origin:
             with pytest.raises(UsageError, match="refresh_from_db"):
                 order.save()
         order.refresh_from_db()

@@ -21,13 +21,13 @@ def python(*arguments, cwd=HERE, **environment):
 
 
 @pytest.mark.parametrize(("server", "has_library"), [("sqlite", False), ("sqlite", True), ("postgres", True)] + [("mysql", True)] * IS_LONG)
-def test_tests_of_an_application_need_no_gate_and_no_lock_server(world, tmp_path, server, has_library):
+def test_tests_of_an_application_need_no_gate_and_no_lock_server(world, tmp_path, server, has_library, set_up):
     folder = shutil.copytree(HERE / "application", tmp_path / "application")
     database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop", "TEST": {"NAME": "shop_tests"}}
     if server != "sqlite":
         database["ENGINE"] = f"django.db.backends.{'postgresql' if server == 'postgres' else server}"
         database |= {"HOST": "127.0.0.1", "PORT": world.port[server, "direct"], "USER": "app", "PASSWORD": "secret"}
-    environment = {"DATABASE": json.dumps(database), "DJANGO_SETTINGS_MODULE": "settings"}
+    environment = {"DATABASE": json.dumps(database), "DJANGO_SETTINGS_MODULE": "settings", "SET_UP": set_up}
     if has_library:
         environment["TEST_MODE"] = "true"
         guard = [world.program, "guard", "mariadb" if server == "mysql" else "postgres", "till_order", "order/{id}"]
@@ -62,6 +62,27 @@ def test_test_mode_behind_a_gate_names_its_cure(world):
 )
 def test_version_that_cannot_work_fails_at_the_start(code):
     assert "UsageError: fencegate can't work with" in python("-c", code).stderr
+
+
+def test_advised_set_up_alone_follows_no_object():
+    code = """if True:
+        import fencegate.django.apps, redis, sqlalchemy
+        from django.db.models.base import ModelState
+        from fencegate import Fences, sqlalchemy as store
+        from sqlalchemy_engines import Order
+
+        def print_hooks():
+            print("__init__" in vars(ModelState), len(Order.__mapper__.class_manager.dispatch.load))
+
+        store.attach(sqlalchemy.create_engine("mysql+pymysql://"))
+        print_hooks()
+        Fences.of(redis.Redis())
+        print_hooks()
+        Fences(len)
+        print_hooks()
+    """
+    ended = python("-c", code)
+    assert ended.stdout.split() == ["True", "1", "False", "0", "True", "1"], ended.stderr
 
 
 def test_released_items_are_unchanged():

@@ -6,6 +6,7 @@ from contextlib import suppress
 
 import pytest
 import sqlalchemy as sa
+from comparison import only_first
 from fencegate import CommitUnknownError, FencedError, Reason, UsageError
 from fencegate.sqlalchemy import attach
 from sqlalchemy import text
@@ -137,6 +138,7 @@ def test_token_is_sent_again_after_an_implicit_commit(engines, fences, row):
     assert row.paid == 1
 
 
+@only_first
 def test_identity_map_from_before_the_lock_is_not_served(engines, fences, row, level):
     with Session(binds={Order: engines["pass"].execution_options(**level)}, expire_on_commit=False) as session:
         order = session.get(Order, row.id)
@@ -152,6 +154,7 @@ def test_identity_map_from_before_the_lock_is_not_served(engines, fences, row, l
     assert row.paid == 202
 
 
+@only_first
 def test_session_from_another_context_serves_nothing_old(engines, fences, row):
     def load():
         with session.begin():
@@ -177,6 +180,7 @@ def test_session_from_another_context_serves_nothing_old(engines, fences, row):
             session.get(Order, row.id)
 
 
+@only_first
 def test_new_lock_is_refused_with_open_work_and_drops_nothing(engines, fences, row):
     with Session(engines["pass"]) as session:
         for begin in (
@@ -229,6 +233,7 @@ def test_other_engines_are_left_alone(engines, fences, row):
 
 
 @only_async
+@only_first
 async def test_tasks_lose_no_update(engines, fences, row):
     async def pay():
         async with AsyncSession(AsyncEngine(engines["pass"]), expire_on_commit=False) as session:

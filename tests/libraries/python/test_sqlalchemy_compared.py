@@ -9,7 +9,7 @@ import httpx
 import pytest
 import sqlalchemy as sa
 import uvicorn
-from comparison import once, retry
+from comparison import once, only_first, retry
 from fencegate import UsageError
 from sqlalchemy import text
 from sqlalchemy.ext.asyncio import AsyncEngine, AsyncSession
@@ -117,6 +117,7 @@ def test_connection_can_read_before_the_lock(lock, engines, row):
     assert row.paid == 1
 
 
+@only_first
 def test_snapshot_and_objects_from_before_the_lock_are_gone(fences, engines, row):
     with Session(engines["pass"].execution_options(isolation_level="REPEATABLE READ")) as session:
         order = session.get(Order, row.id)
@@ -146,10 +147,10 @@ def test_result_from_before_the_lock_loses_no_update(lock, engines, row):
     with Session(engines[lock.way]) as session:
         result = session.scalars(sa.select(Order).filter_by(id=row.id))
         row.take_over()
-        with nullcontext() if lock.is_plain else pytest.raises(UsageError, match="older than the lock"), lock(row.name, session):
+        with pytest.raises(UsageError, match="older than the lock") if lock.checks_origin else nullcontext(), lock(row.name, session):
             result.one().paid += 1
             session.commit()
-    assert row.paid == (1 if lock.is_plain else 100)
+    assert row.paid == (100 if lock.checks_origin else 1)
 
 
 def test_loop_over_a_result_can_lock_each_row(lock, engines, row, other):
@@ -279,6 +280,7 @@ def test_options_of_a_transaction_are_not_dropped(fences, engines, row, options)
 @only_psycopg
 def test_session_of_a_transaction_does_not_run_without_its_token(fences, engines, row):
     with Session(engines["pass"]) as session, pytest.raises(UsageError, match="carry"), fences.transaction(row.name, using=session):
+        session.commit()
         contextvars.Context().run(session.get, Order, row.id)
 
 

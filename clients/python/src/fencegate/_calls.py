@@ -11,6 +11,7 @@ from weakref import ref
 
 from . import _test_mode
 from ._errors import AlreadyCommittedError, CommitUnknownError, Failure
+from ._set_up import SetUp
 from ._wire import Tokens, allows_retry
 
 
@@ -34,6 +35,7 @@ class Call:
     tokens: Tokens
     outer: "Call | None"
     """The call whose work has started this one. A second try of that call would run this one again."""
+    set_up: SetUp
     failure: Failure | None = None
     commits: int = 0
     driver_transactions: set[object] = field(default_factory=set)
@@ -97,20 +99,23 @@ class Carried:
 class Store:
     """What a framework does around a call that takes a new lock."""
 
-    def check(self) -> None:
-        """Ends the transactions that began by themselves and have only read. Raises if others are open."""
+    def check(self, set_up: SetUp, using: object) -> None:
+        """Ends the transactions that began by themselves and have only read. Raises if the work may run in another one.
+
+        `using` is the session or connection of `Fences.transaction`, or None.
+        """
 
     def enter(self, call: Call) -> None:
         """Forgets what was read before the lock."""
 
-    def take_turn(self) -> None:
+    def take_turn(self, call: Call) -> None:
         """Forgets what this task or thread has read before its inner block, because a sibling may have changed it."""
 
     def leave(self, call: Call, has_failed: bool) -> None:
         """Ends the transactions that are still open. Raises if that drops a change of a call that hasn't failed."""
 
-    async def check_async(self) -> None:
-        self.check()
+    async def check_async(self, set_up: SetUp, using: object) -> None:
+        self.check(set_up, using)
 
     async def leave_async(self, call: Call, has_failed: bool) -> None:
         self.leave(call, has_failed)
@@ -122,9 +127,13 @@ _counting = Lock()
 
 
 def current_call() -> Call | None:
-    """The call whose tokens the running code must send."""
+    """The call whose tokens the running code must send. In test mode, the stores only check its work."""
     block = open_block()
-    return block.call if block and not _test_mode.is_on else None
+    return block.call if block and reaches_stores(block.call.set_up) else None
+
+
+def reaches_stores(set_up: SetUp) -> bool:
+    return set_up is SetUp.SECOND or not _test_mode.is_on
 
 
 def open_block() -> Block | Carried | None:

@@ -20,10 +20,12 @@ from ._calls import (
     enclosing_blocks,
     holding_block,
     open_block,
+    reaches_stores,
     stores,
 )
 from ._errors import CommitUnknownError, UsageError, timed_out
 from ._locks import Locks, log, take, take_async
+from ._set_up import SetUp
 
 
 class Sharing(Enum):
@@ -37,12 +39,14 @@ class Sharing(Enum):
 class Hold:
     """A context manager for one use."""
 
-    def __init__(self, locks: Locks, names: list[str], wait: float, sharing: Sharing) -> None:
+    def __init__(self, locks: Locks, names: list[str], wait: float, sharing: Sharing, set_up: SetUp, using: object) -> None:
         self._locks = _test_mode.local_locks if _test_mode.is_on else locks
-        self._attached = [] if _test_mode.is_on else stores
+        self._attached = stores if reaches_stores(set_up) else []
         self._names = names
         self._wait = wait
         self._sharing = sharing
+        self._set_up = set_up
+        self._using = using
         self._is_used = False
         self._turns: list[Lock] = []
 
@@ -54,7 +58,7 @@ class Hold:
                 time.sleep(_TURN_PAUSE_SECONDS)
             stack.enter_context(self._beside_outer_call())
             for store in self._stores():
-                store.check()
+                store.check(self._set_up, self._using)
             tokens = {}
             for name in self._new_names:
                 tokens[name] = stack.enter_context(take(self._locks, name, self._time_left()))
@@ -69,7 +73,7 @@ class Hold:
                 await asyncio.sleep(_TURN_PAUSE_SECONDS)
             stack.enter_context(self._beside_outer_call())
             for store in self._stores():
-                await store.check_async()
+                await store.check_async(self._set_up, self._using)
             tokens = {}
             for name in self._new_names:
                 tokens[name] = await stack.enter_async_context(take_async(self._locks, name, self._time_left()))
@@ -157,7 +161,7 @@ class Hold:
             if tokens:
                 store.enter(block.call)
             elif block.parent and block.parent.runner != block.runner:
-                store.take_turn()
+                store.take_turn(block.call)
         previous = current_block.get()
         current_block.set(block)
         try:
@@ -174,8 +178,8 @@ class Hold:
         parent = self._parent
         is_shared = self._sharing is Sharing.WITH_CONTEXT
         if parent is None:
-            return Block(Call(tokens, current_call()), None, runner, turns, is_shared)
-        call = Call({**parent.call.tokens, **tokens}, parent.call) if tokens else parent.call
+            return Block(Call(tokens, current_call(), self._set_up), None, runner, turns, is_shared)
+        call = Call({**parent.call.tokens, **tokens}, parent.call, self._set_up) if tokens else parent.call
         return Block(call, parent, runner, parent.turns | turns, is_shared and parent.is_shared)
 
 

@@ -16,12 +16,18 @@ from ._hold import Hold
 class Database(ABC):
     """What the application has passed as `using`."""
 
+    target: object = None
+    """The framework's own object for it, where a thread can have several for one database."""
+
     def adopt(self) -> None:
         """Runs before the locks are taken."""
 
     @abstractmethod
     def transaction(self) -> AbstractContextManager[object]:
-        """Commits at its end, or rolls back after an error. Inside a transaction of the same call, it is a savepoint."""
+        """Presents the tokens at its start, because the work may read from a cache and send nothing.
+
+        It commits at its end, or rolls back after an error. Inside a transaction of the same call, it is a savepoint.
+        """
 
     @abstractmethod
     def transaction_async(self) -> AbstractAsyncContextManager[object]:

@@ -7,7 +7,7 @@ from typing import Any
 import psycopg
 from psycopg.pq import TransactionStatus
 
-from . import _wire
+from . import _test_mode, _wire
 from ._calls import current_call
 from ._errors import UsageError
 from ._one_transaction import Database, wrong_keyword
@@ -66,7 +66,7 @@ class PsycopgDatabase(Database):
 
 
 class _Steps:
-    """The decisions that both kinds of connection share. In test mode there is no call."""
+    """The decisions that both kinds of connection share. In the test mode of the first set-up there is no call."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -75,13 +75,13 @@ class _Steps:
         self._end = ExitStack()
 
     def may_end_earlier_one(self) -> bool:
-        return self._is_open() and not self._is_savepoint and not self._connection.autocommit
+        return self._is_open() and not self._is_savepoint and not self._connection.autocommit and not self._is_in_test()
 
     @contextmanager
     def around(self) -> Iterator[None]:
         with refusals(self._call), self._end:
             if self._call and not self._is_savepoint:
-                if self._is_open():
+                if self._is_open() and not self._is_in_test():
                     raise UsageError("this connection has an open transaction. Commit it before fences.transaction(…)")
                 self._call.driver_transactions.add(self._connection)
                 self._end.callback(self._call.driver_transactions.remove, self._connection)
@@ -93,6 +93,9 @@ class _Steps:
             yield _wire.POSTGRES_GUARD_OFF, []
         elif self._is_savepoint:
             yield None
+        elif _test_mode.is_on:
+            _wire.sql_value(self._call.tokens)
+            yield _wire.POSTGRES_GUARD_OFF, []
         else:
             with requiring_gate(self._call):
                 yield _wire.POSTGRES_FENCE, [_wire.sql_value(self._call.tokens)]
@@ -105,6 +108,10 @@ class _Steps:
         if self._call and not self._is_savepoint:
             self._call.check()
             self._end.enter_context(committing(self._call, may_write=True))
+
+    def _is_in_test(self) -> bool:
+        """Nothing tells a test's transaction from one of the application."""
+        return _test_mode.is_on and self._call is not None
 
     def _is_open(self) -> bool:
         return self._connection.info.transaction_status not in (TransactionStatus.IDLE, TransactionStatus.UNKNOWN)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from typing import Any
 
-from . import _statements, _wire
+from . import _statements, _test_mode, _wire
 from ._calls import Call, current_call
 from ._errors import CommitUnknownError, Failure, Reason, UsageError
 from ._statements import Effect
@@ -20,13 +20,17 @@ POSTGRES_OWN_LOCKS = (
 class Transaction:
     """One transaction, or one statement in autocommit. It belongs to the call in which it began, or to none.
 
-    `fence` is the statement for the tokens. `cure` tells the user how to take a lock outside a transaction.
+    `fence` is the statement for the tokens, or None for a database that stands in during tests.
+    `cure` tells the user how to take a lock outside a transaction.
     """
 
-    def __init__(self, call: Call | None, fence: str, cure: str) -> None:
+    def __init__(self, call: Call | None, fence: str | None, cure: str) -> None:
         self.call = call
         self.effect = Effect.READS
         self.began_by_itself = False
+        self.has_cursor = False
+        """The application streams rows, which would end with the transaction."""
+        self.statements = 0
         self.may_lose_writes = False
         """Its last statement has failed after a write. A commit could then roll back without an error, but a query fails."""
         self.is_broken = False
@@ -36,15 +40,22 @@ class Transaction:
         self._is_mysql = fence == _wire.MYSQL_FENCE
         self._is_fenced = False
 
-    def keep_cursor(self) -> None:
-        """The application streams rows, which would end with the transaction."""
-        self.effect = max(self.effect, Effect.KEEPS_STATE)
+    def present_first(self, connection: Any) -> None:
+        """Shuts older holders out before the work begins."""
+        call = current_call()
+        if call is None or (call is self.call and self._is_fenced):
+            return
+        if call is not self.call:
+            self._begin_again(call, connection)
+        with refusals(call):
+            call.check()
+            self._present(call, connection)
 
     def can_end_early(self, connection: Any) -> bool:
         """Whether the application loses nothing if the transaction ends now."""
-        if not self.began_by_itself or self.effect is not Effect.READS:
+        if not self.began_by_itself or self.has_cursor or self.effect is not Effect.READS:
             return False
-        if self._is_mysql or (self.call and not self._is_fenced):
+        if self._is_mysql or self._fence is None or (self.call and not self._is_fenced):
             return True
         # PostgreSQL also knows what a view or the driver's own cursor has done.
         with refusals(self.call), closing(connection.cursor()) as cursor:
@@ -56,6 +67,7 @@ class Transaction:
         """Surrounds a statement of the application."""
         if (call := current_call()) and call is not self.call:
             self._begin_again(call, connection)
+        self.statements += 1
         self.may_lose_writes = self.effect >= Effect.MAY_WRITE
         if self.effect is not Effect.WRITES:
             self.effect = max(self.effect, _statements.effect_of(sql, self._is_mysql))
@@ -118,18 +130,28 @@ class Transaction:
             raise UsageError(f"this transaction began before the lock was taken. {self._cure}")
         connection.commit()
         self.call = call
+        self.statements = 0
 
     def _prepare(self, call: Call, connection: Any, sql: str) -> None:
         call.check()
-        if _statements.CONTROL.match(sql):
+        # With SQLite, the frameworks send BEGIN themselves.
+        if _statements.CONTROL.match(sql) and not (self._fence is None and _statements.BEGIN.match(sql)):
             raise UsageError("under a lock, begin and end transactions with the framework's methods, not with SQL")
-        # The server takes this only before the transaction's first query.
-        if _statements.SET_TRANSACTION.match(sql):
+        if not _statements.SET_TRANSACTION.match(sql):
+            self._present(call, connection)
+        elif self._is_fenced and self.statements == 1 and not _test_mode.is_on:
+            # The server takes this only before the transaction's first query, and so far it has only got the tokens.
+            connection.commit()
+            self._is_fenced = False
+
+    def _present(self, call: Call, connection: Any) -> None:
+        if self._is_fenced:
             return
-        if not self._is_fenced:
+        tokens = _wire.sql_value(call.tokens)
+        if not _test_mode.is_on:
             with requiring_gate(call):
-                _execute(connection, self._fence, (_wire.sql_value(call.tokens),))
-            self._is_fenced = True
+                _execute(connection, self._fence, (tokens,))
+        self._is_fenced = True
 
     def _roll_back(self, rollback: Callable[[], object]) -> None:
         self.is_broken = True

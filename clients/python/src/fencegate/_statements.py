@@ -1,5 +1,6 @@
 """What a statement's text says about its effect. Text that isn't understood counts as a write."""
 
+import functools
 import re
 from enum import IntEnum, auto
 
@@ -9,13 +10,18 @@ class Effect(IntEnum):
 
     READS = auto()
     KEEPS_STATE = auto()
-    """It writes nothing, but a lock, a setting, a savepoint or a cursor would end with the transaction."""
+    """It writes nothing, but a lock, a setting or a savepoint would end with the transaction."""
     MAY_WRITE = auto()
     """A query with a function or another part that can write."""
     WRITES = auto()
 
 
 def effect_of(sql: str, is_mysql: bool) -> Effect:
+    """Remembers the usual statements, because work without a lock pays for this too."""
+    return (_remembered_effect_of if len(sql) <= _REMEMBERED_LENGTH_MAX else _effect_of)(sql, is_mysql)
+
+
+def _effect_of(sql: str, is_mysql: bool) -> Effect:
     is_query = _QUERY.match(sql)
     if not (is_query or _STATE.match(sql)):
         return Effect.WRITES
@@ -37,6 +43,10 @@ def _starts_with(words: str) -> re.Pattern[str]:
     return re.compile(rf"(?:\s|/\*.*?\*/|--[^\n]*)*+(?:{words})(?!\w)", re.IGNORECASE | re.DOTALL)
 
 
+_REMEMBERED_LENGTH_MAX = 8192
+_remembered_effect_of = functools.lru_cache(maxsize=1024)(_effect_of)
+
+BEGIN = _starts_with("BEGIN")
 CALL = _starts_with("CALL")
 SET_TRANSACTION = _starts_with(r"SET\s+TRANSACTION\s[^;]*+[;\s]*\Z")
 CONTROL = _starts_with(r"BEGIN(?!\s+NOT\s)|START\s+TRANSACTION|COMMIT|END|ABORT|ROLLBACK(?!\s+(\w+\s+)?TO\s)")

@@ -11,6 +11,18 @@ class Order(models.Model):
         db_table = "orders"
 
 
+class Payment(models.Model):
+    """Its table has no guard."""
+
+    id = models.AutoField(primary_key=True)
+    order_id = models.IntegerField()
+    status = models.TextField(default="new")
+    amount = models.IntegerField(default=1)
+
+    class Meta:
+        db_table = "payments"
+
+
 class TrackedOrder(models.Model):
     id = models.IntegerField(primary_key=True)
     paid = models.IntegerField()

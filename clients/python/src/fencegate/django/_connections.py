@@ -11,14 +11,23 @@ from asgiref.sync import sync_to_async
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.base.operations import BaseDatabaseOperations
+from django.db.transaction import Atomic, get_connection
 
 from .. import _test_mode, _wire
 from .._calls import Call, Store, stores, within
 from .._errors import UsageError
 from .._patch import Method, wrap
+from .._set_up import SetUp
 from .._sql import left_open, turn_guard_off
 from .._statements import Effect
-from ._cursors import CURE, close_if_broken, fence_cursors, transactions
+from ._cursors import (
+    CURE,
+    close_if_broken,
+    fence_cursors,
+    is_in_own_atomic,
+    is_in_test_case,
+    transactions,
+)
 from ._settings import read_settings, unfenced
 
 
@@ -30,6 +39,7 @@ def install() -> None:
     wrap(BaseDatabaseWrapper, "commit", _commit)
     wrap(BaseDatabaseWrapper, "rollback", _rollback)
     wrap(BaseDatabaseOperations, "execute_sql_flush", _flush)
+    wrap(Atomic, "__exit__", _leave_atomic)
     # An earlier application may have connected already.
     for db in connections.all(initialized_only=True):
         fence_cursors(db)
@@ -37,7 +47,7 @@ def install() -> None:
 
 
 class _Django(Store):
-    def check(self) -> None:
+    def check(self, set_up: SetUp, using: object) -> None:
         for db in _in_transaction():
             if db.in_atomic_block or not transactions[db].can_end_early(db.connection):
                 raise UsageError(f"a new lock can't be taken inside a transaction of {db.alias!r}. {CURE}")
@@ -57,9 +67,9 @@ class _Django(Store):
             raise left_open()
 
     # The async ORM has its connections on another thread.
-    async def check_async(self) -> None:
+    async def check_async(self, set_up: SetUp, using: object) -> None:
         if _without_autocommit:
-            await sync_to_async(self.check)()
+            await sync_to_async(self.check)(set_up, using)
 
     async def leave_async(self, call: Call, has_failed: bool) -> None:
         if _without_autocommit:
@@ -70,7 +80,7 @@ def _in_transaction() -> list[BaseDatabaseWrapper]:
     if not _without_autocommit:
         return []
     databases = [db for db in connections.all(initialized_only=True) if db.alias not in unfenced]
-    return [db for db in databases if db.in_atomic_block or (db.connection is not None and db in transactions)]
+    return [db for db in databases if is_in_own_atomic(db) or (db.connection is not None and db in transactions)]
 
 
 def _connect(connect: Method, db: BaseDatabaseWrapper) -> None:
@@ -113,6 +123,15 @@ def _rollback(rollback: Method, db: BaseDatabaseWrapper) -> None:
     if not db.in_atomic_block:
         transactions.pop(db, None)
     rollback(db)
+
+
+def _leave_atomic(leave: Method, block: Atomic, *raised: object) -> None:
+    """Inside a test's transaction, the application's outermost block stands for a transaction."""
+    try:
+        leave(block, *raised)
+    finally:
+        if _test_mode.is_on and is_in_test_case(db := get_connection(block.using)) and not is_in_own_atomic(db):
+            transactions.pop(db, None)
 
 
 def _flush(flush: Method, operations: BaseDatabaseOperations, statements: list[str]) -> None:

@@ -9,7 +9,7 @@ from weakref import WeakKeyDictionary
 from django.db import Error
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-from .. import _wire
+from .. import _test_mode, _wire
 from .._calls import current_call
 from .._errors import AlreadyCommittedError, FencedError, UsageError
 from .._patch import Method, wrap
@@ -27,10 +27,31 @@ def fence_cursors(db: BaseDatabaseWrapper) -> None:
     _wrap_backend(backend)
 
 
+def is_in_test_case(db: BaseDatabaseWrapper) -> bool:
+    """Whether `TestCase` or pytest-django has begun the open transaction, in test mode."""
+    return _test_mode.is_on and any(map(_is_from_test_case, db.atomic_blocks))
+
+
+def is_in_own_atomic(db: BaseDatabaseWrapper) -> bool:
+    """Whether the application has an open `atomic` block."""
+    return not all(map(_is_from_test_case, db.atomic_blocks)) if is_in_test_case(db) else db.in_atomic_block
+
+
+def present_first(db: BaseDatabaseWrapper) -> None:
+    if current_call():
+        transaction = transactions.get(db) or transactions.setdefault(db, _begin(db))
+        with _noting_errors(db):
+            transaction.present_first(db.connection)
+
+
 def close_if_broken(db: BaseDatabaseWrapper, transaction: Transaction) -> None:
     if transaction.is_broken:
         with suppress(Error):
             db.close()
+
+
+def _is_from_test_case(block: object) -> bool:
+    return getattr(block, "_from_testcase", False)
 
 
 @functools.cache
@@ -85,6 +106,9 @@ def _statement(cursor: Any, sql: object) -> AbstractContextManager[None]:
         return nullcontext()
     if call is None and (db.autocommit or db.vendor not in _FENCES):
         return refusals(None)
+    if _test_mode.is_on and not is_in_own_atomic(db) and (is_in_test_case(db) or (db.autocommit and db.vendor not in _FENCES)):
+        # In production, this statement is a transaction by itself.
+        return _begin(db).statement(db.connection, text)
     return _in_transaction(db, cursor.cursor, text)
 
 
@@ -100,27 +124,34 @@ def _in_transaction(db: BaseDatabaseWrapper, driver_cursor: object, sql: str) ->
     else:
         statement = transaction.statement(db.connection, sql)
     if getattr(driver_cursor, "name", None):
-        transaction.keep_cursor()
+        transaction.has_cursor = True
     try:
-        with db.wrap_database_errors, statement:
+        with _noting_errors(db), statement:
             yield
-    except (AlreadyCommittedError, FencedError):
-        # Django then tests the connection before the next request. Some refusals close it.
-        db.errors_occurred = True
-        raise
     finally:
         if is_single:
             transactions.pop(db, None)
             close_if_broken(db, transaction)
 
 
+@contextmanager
+def _noting_errors(db: BaseDatabaseWrapper) -> Iterator[None]:
+    try:
+        with db.wrap_database_errors:
+            yield
+    except (AlreadyCommittedError, FencedError):
+        # Django then tests the connection before the next request. Some refusals close it.
+        db.errors_occurred = True
+        raise
+
+
 def _begin(db: BaseDatabaseWrapper) -> Transaction:
-    if db.vendor not in _FENCES:
+    if db.vendor not in _FENCES and not _test_mode.is_on:
         raise UsageError(
             f"no gate can fence {db.vendor}. In tests, set FENCEGATE_TEST_MODE = True. "
             f"To use it under a lock without protection, add {db.alias!r} to FENCEGATE_UNFENCED"
         )
-    transaction = Transaction(current_call(), _FENCES[db.vendor], CURE)
+    transaction = Transaction(current_call(), _FENCES.get(db.vendor), CURE)
     transaction.began_by_itself = not (db.autocommit or db.in_atomic_block)
     return transaction
 

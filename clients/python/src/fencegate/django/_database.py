@@ -11,7 +11,7 @@ from .._calls import current_call
 from .._errors import UsageError
 from .._one_transaction import Database
 from .._sql import ANY_QUERY
-from ._cursors import transactions
+from ._cursors import present_first, transactions
 from ._settings import unfenced
 
 
@@ -25,6 +25,7 @@ class DjangoDatabase(Database):
             raise UsageError(f"{self._alias!r} is in FENCEGATE_UNFENCED. Name a database behind the gate with `using`")
         db = connections[self._alias]
         with atomic(self._alias):
+            present_first(db)
             yield
             if db in transactions and transactions[db].may_lose_writes:
                 with db.cursor() as cursor:

@@ -1,4 +1,4 @@
-"""Refuses to save, inside a call, what an instance has loaded before the lock. The gate would accept that write."""
+"""For the first set-up: refuses to save, inside a call, what an instance has loaded before the lock."""
 
 from collections.abc import AsyncGenerator, Collection, Generator, Iterable, Iterator
 from contextlib import aclosing, closing, contextmanager, nullcontext
@@ -12,13 +12,14 @@ from django.db.models.query import RawQuerySet
 from .._calls import Call, current_call
 from .._errors import UsageError
 from .._patch import Method, wrap
+from .._set_up import SetUp, follows_origins, while_following_origins
 from .._wire import Tokens
 from ._settings import unfenced
 
 
 def watch_instances() -> None:
     """Uses no signals, because applications send them by hand, and tests mute them."""
-    wrap(Model, "__init__", _create)
+    while_following_origins(_watch_new_instances)
     wrap(Model, "refresh_from_db", _refresh)
     wrap(Model, "save_base", _save)
     wrap(QuerySet, "bulk_create", _bulk_create)
@@ -28,9 +29,17 @@ def watch_instances() -> None:
     wrap(QuerySet, "aiterator", _iterator_async)
 
 
-def _create(create: Method, instance: Model, /, *args: Any, **kwargs: Any) -> None:
-    create(instance, *args, **kwargs)
-    _note_loaded(instance._state)
+def _watch_new_instances(is_on: bool) -> None:
+    """Each instance makes its state, also if a tool has kept the model's own `__init__`."""
+    if is_on:
+        setattr(ModelState, "__init__", _note_loaded)  # noqa: B010 (mypy refuses the assignment)
+    else:
+        del ModelState.__init__
+
+
+def _checking_call() -> Call | None:
+    call = current_call()
+    return call if call and call.set_up is SetUp.FIRST else None
 
 
 def _refresh(
@@ -42,7 +51,7 @@ def _refresh(
 
 
 def _save(save: Method, instance: Model, /, *args: Any, **kwargs: Any) -> Any:
-    if (call := current_call()) and kwargs.get("using") not in unfenced:
+    if (call := _checking_call()) and kwargs.get("using") not in unfenced:
         _require_fresh(call, instance, kwargs.get("update_fields"))
     return save(instance, *args, **kwargs)
 
@@ -50,7 +59,7 @@ def _save(save: Method, instance: Model, /, *args: Any, **kwargs: Any) -> Any:
 def _bulk_create(create: Method, /, *args: Any, **kwargs: Any) -> Any:
     instances = create(*args, **kwargs)
     # After a conflict, the row can have other values than its instance.
-    if current_call() and not (kwargs.get("ignore_conflicts") or kwargs.get("update_conflicts")):
+    if _checking_call() and not (kwargs.get("ignore_conflicts") or kwargs.get("update_conflicts")):
         for instance in instances:
             _note_loaded(instance._state)
     return instances
@@ -58,7 +67,7 @@ def _bulk_create(create: Method, /, *args: Any, **kwargs: Any) -> Any:
 
 def _bulk_update(update: Method, rows: Any, objs: Iterable[Model], fields: Collection[str], *args: Any, **kwargs: Any) -> Any:
     # `db` names the database for writes only if the queryset locks or writes.
-    if (call := current_call()) and fields and rows.select_for_update().db not in unfenced:
+    if (call := _checking_call()) and fields and rows.select_for_update().db not in unfenced:
         objs = tuple(objs)
         fields = tuple(fields)
         for instance in objs:
@@ -67,7 +76,8 @@ def _bulk_update(update: Method, rows: Any, objs: Iterable[Model], fields: Colle
 
 
 def _iterator(iterator: Method, /, *args: Any, **kwargs: Any) -> Iterator[Any]:
-    return _rows(iterator(*args, **kwargs))
+    rows: Generator[Any, None, None] = iterator(*args, **kwargs)
+    return _rows(rows) if follows_origins() else rows
 
 
 def _rows(rows: Generator[Any, None, None]) -> Iterator[Any]:
@@ -82,9 +92,14 @@ def _rows(rows: Generator[Any, None, None]) -> Iterator[Any]:
             yield row
 
 
-async def _iterator_async(iterator: Method, /, *args: Any, **kwargs: Any) -> AsyncGenerator[Any, None]:
+def _iterator_async(iterator: Method, /, *args: Any, **kwargs: Any) -> AsyncGenerator[Any, None]:
+    rows: AsyncGenerator[Any, None] = iterator(*args, **kwargs)
+    return _rows_async(rows) if follows_origins() else rows
+
+
+async def _rows_async(rows: AsyncGenerator[Any, None]) -> AsyncGenerator[Any, None]:
     first = current_call()
-    async with aclosing(iterator(*args, **kwargs)) as rows:
+    async with aclosing(rows):
         while True:
             with _queried_in(first):
                 row = await anext(rows, _END)
@@ -103,7 +118,7 @@ def _queried_in(call: Call | None) -> Iterator[None]:
 
 
 def _note_loaded(state: ModelState, names: Iterable[str] | None = None) -> None:
-    if call := current_call():
+    if call := _checking_call():
         tokens = _query_tokens.get(call.tokens)
         # A new dict, because the copies of an instance share the old one.
         setattr(state, _ATTRIBUTE, _loaded_with(state) | dict.fromkeys([_ALL] if names is None else names, tokens))

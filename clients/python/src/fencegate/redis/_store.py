@@ -13,7 +13,7 @@ from weakref import WeakSet
 import redis
 import redis.asyncio
 
-from .. import _wire
+from .. import _test_mode, _wire
 from .._calls import Call, Store, current_call, stores
 from .._errors import CommitUnknownError, UsageError
 from .._patch import Method, method_of, wrap
@@ -77,7 +77,7 @@ def _transaction(
     multi: Method, execute: Method, pipeline: Any, connection: Any, commands: Commands, raise_on_error: bool
 ) -> Any:
     call = _call_of(pipeline)
-    if call is None:
+    if call is None or _test_mode.is_on:
         return execute(pipeline, connection, commands, raise_on_error)
     call.check()
     # This connects again if an idle connection was closed. Nothing is sent yet, so redis-py may repeat it.
@@ -95,7 +95,7 @@ async def _transaction_async(
     multi: Method, execute: Method, pipeline: Any, connection: Any, commands: Commands, raise_on_error: bool
 ) -> Any:
     call = _call_of(pipeline)
-    if call is None:
+    if call is None or _test_mode.is_on:
         return await execute(pipeline, connection, commands, raise_on_error)
     call.check()
     await connection.check_health()
@@ -139,7 +139,8 @@ def _needs_tokens(client: Any, words: Sequence[Any]) -> bool:
     # A pipeline takes its connection from the pool, and that one may have selected another database.
     if getattr(client, "single_connection_client", False) or getattr(client, "_single_connection_client", False):
         raise UsageError("inside hold(…), a client needs its pool. Create it without single_connection_client")
-    return True
+    _check_command(words)
+    return not _test_mode.is_on
 
 
 def _call_of(pipeline: Any) -> Call | None:

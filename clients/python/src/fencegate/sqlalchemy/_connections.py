@@ -2,7 +2,8 @@
 
 import copy
 import functools
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
@@ -15,6 +16,7 @@ from .._calls import Call, current_call
 from .._errors import Failure, UsageError
 from .._patch import Method, wrap
 from .._sql import Transaction, failure_of, turn_guard_off
+from .._statements import Effect
 from ._users import LastUsers
 
 CURE = "Take all locks in one call, outside begin(), and call commit() or rollback() before it"
@@ -30,6 +32,8 @@ class _Progress:
     """Unlike `in_transaction`, this is already true while the listeners of `begin` run."""
     by_itself: bool = False
     """Whether a statement came before the begin."""
+    belongs_to_test: bool = False
+    """The library never ends a test's transaction. It only follows each call's part of it."""
 
 
 def install() -> None:
@@ -49,8 +53,6 @@ def attach(engine: Engine) -> None:
     if dialect in _fences:
         return
     event.listen(engine, "connect", functools.partial(_on_connect, dialect.name))
-    if _test_mode.is_on:
-        return
     _fences[dialect] = _fence_of(dialect)
     wrap(dialect, "do_execute", _execute)
     wrap(dialect, "do_executemany", _execute)
@@ -70,9 +72,9 @@ def require_engine() -> None:
 
 def require_transactions(connection: Connection) -> None:
     """`Fences.transaction` promises a transaction with the tokens."""
-    if _test_mode.is_on:
-        return
     if current_call() is None:
+        if _test_mode.is_on:
+            return
         raise UsageError("this thread doesn't have the token of the session's call. Take the lock here, or use fences.carry")
     if not is_attached(connection):
         raise UsageError(_NOT_ATTACHED)
@@ -102,7 +104,45 @@ def began_by_itself(connection: Connection) -> bool:
 
 
 def can_end_early(connection: Connection) -> bool:
-    return connection not in managed and _transactions[connection].can_end_early(connection.connection)
+    transaction = _transactions[connection]
+    if belongs_to_test(connection):
+        # What a fixture has written looks like the application's work. A session may have begun with a savepoint.
+        return connection not in managed and (transaction.call is None or transaction.effect <= Effect.KEEPS_STATE)
+    return connection not in managed and transaction.can_end_early(connection.connection)
+
+
+def stays_open(connection: Connection) -> bool:
+    """At a call's start: whether the connection has a transaction that the call has left alone."""
+    transaction = _transactions.get(connection)
+    return transaction is not None and transaction.statements > 0 and not connection.invalidated and not _is_autocommit(connection)
+
+
+def belongs_to_test(connection: Connection) -> bool:
+    return _progress_of(connection).belongs_to_test
+
+
+def give_to_test(connection: Connection) -> None:
+    _progress_of(connection).belongs_to_test = True
+
+
+def end_reads(connection: Connection) -> None:
+    """Ends the server's transaction without SQLAlchemy, so a session saves nothing and loses nothing."""
+    if not belongs_to_test(connection):
+        with _as_statement(connection):
+            _transactions[connection].commit(connection.connection.commit, connection.connection.rollback)
+    _begin(connection, None).began_by_itself = True
+
+
+def present_first(connection: Connection) -> None:
+    if not connection.in_transaction():
+        _progress_of(connection).by_itself = True
+        connection.begin()
+    with _as_statement(connection):
+        _transaction_for_work(connection).present_first(connection.connection)
+
+
+def count_statements(connections: list[Connection]) -> int:
+    return sum(_transactions[each].statements for each in connections)
 
 
 def adopt(connection: Connection) -> None:
@@ -110,10 +150,21 @@ def adopt(connection: Connection) -> None:
         _users.use(connection)
 
 
-def _fence_of(dialect: Dialect) -> str:
+@contextmanager
+def _as_statement(connection: Connection) -> Iterator[None]:
+    """Lets SQLAlchemy wrap the driver's error, and drop a broken connection."""
+    try:
+        yield
+    except BaseException as error:  # noqa: BLE001 (the handler raises it)
+        connection._handle_dbapi_exception(error, None, None, None, None)
+
+
+def _fence_of(dialect: Dialect) -> str | None:
     if dialect.name == "postgresql" and dialect.driver == "asyncpg":
         return _wire.POSTGRES_FENCE % "$1"
     if dialect.name not in ("postgresql", "mysql", "mariadb") or dialect.paramstyle not in ("format", "pyformat"):
+        if _test_mode.is_on:
+            return None
         raise UsageError(
             f"{dialect.name}+{dialect.driver} can't be fenced. Use a driver such as psycopg or PyMySQL. "
             "In tests, call fencegate.use_test_mode() first"
@@ -175,20 +226,31 @@ def _statement(cursor: object, sql: str, context: Any) -> AbstractContextManager
             return nullcontext()
         if streams:
             raise UsageError("under a lock, streamed results need a transaction. Use a connection without AUTOCOMMIT")
+        if _fences[connection.dialect] is None:
+            return _begin(connection, call).statement(connection.connection, sql)
         return _begin(connection, call).single_statement(connection.connection, cursor, sql)
     if connection.get_transaction() is None and not _progress[connection].has_begun:
         if call is None:
             return nullcontext()
         # A sequence or a column's default runs before SQLAlchemy's own autobegin.
         connection.begin()
-    transaction = _transactions.get(connection) or _begin(connection, None)
-    _users.use(connection)
-    if streams:
-        transaction.keep_cursor()
+    transaction = _transaction_for_work(connection)
+    transaction.has_cursor |= streams
     return transaction.statement(connection.connection, sql)
 
 
+def _transaction_for_work(connection: Connection) -> Transaction:
+    transaction = _transactions.get(connection) or _begin(connection, None)
+    if _test_mode.is_on and belongs_to_test(connection) and transaction.call is not current_call():
+        return _begin(connection, current_call())
+    _users.use(connection)
+    return transaction
+
+
 def _is_autocommit(connection: Connection) -> bool:
+    # For savepoints in SQLite, tests turn the driver's own transactions off, and send BEGIN.
+    if connection.dialect.name == "sqlite":
+        return connection._is_autocommit_isolation()
     try:
         return connection.dialect.detect_autocommit_setting(connection.connection.dbapi_connection)  # type: ignore[arg-type]
     except (AttributeError, NotImplementedError):
@@ -226,7 +288,7 @@ def _on_error(context: ExceptionContext) -> BaseException | None:
 
 _NOT_ATTACHED = "this engine would get no token. Call fencegate.sqlalchemy.attach(engine) when you create it"
 _COMMITTING = "fencegate.committing"
-_fences: WeakKeyDictionary[Dialect, str] = WeakKeyDictionary()
+_fences: WeakKeyDictionary[Dialect, str | None] = WeakKeyDictionary()
 # The latest transaction of each connection. It may have ended.
 _transactions: WeakKeyDictionary[Connection, Transaction] = WeakKeyDictionary()
 _progress: WeakKeyDictionary[Connection, _Progress] = WeakKeyDictionary()

@@ -10,9 +10,10 @@ from typing import Any
 from sqlalchemy import Connection
 from sqlalchemy.orm import Session
 
+from .. import _test_mode
 from .._one_transaction import Database, wrong_keyword
 from .._sql import ANY_QUERY
-from . import _connections, _sessions
+from . import _connections, _sessions, _tokens_first
 
 
 class SQLAlchemyDatabase(Database):
@@ -22,7 +23,7 @@ class SQLAlchemyDatabase(Database):
         target = getattr(self._using, "sync_session", getattr(self._using, "sync_connection", self._using))
         if not isinstance(target, (Session, Connection)):
             raise TypeError(f"`using` needs an open session or connection, not this {type(using).__name__}")
-        self._target = target
+        self._target = self.target = target
 
     def adopt(self) -> None:
         if isinstance(self._target, Session):
@@ -75,7 +76,8 @@ class SQLAlchemyDatabase(Database):
         commits = _sessions.commits_of(target) if isinstance(target, Session) else 0
         _connections.managed.add(target)
         try:
-            yield
+            with _tokens_first.presented(target):
+                yield
             self._commit(commits)
         except BaseException:
             self._roll_back()
@@ -86,11 +88,18 @@ class SQLAlchemyDatabase(Database):
     @contextmanager
     def _savepoint(self) -> Iterator[None]:
         savepoint = self._target.begin_nested()
+        is_outermost = self._target not in _connections.managed and _test_mode.is_on
+        if is_outermost:
+            # In a test's transaction, the savepoint stands for the call's transaction.
+            _connections.managed.add(self._target)
         try:
+            _tokens_first.present(self._target)
             yield
             if self._target.get_nested_transaction() is savepoint:
                 savepoint.commit()
         finally:
+            if is_outermost:
+                _connections.managed.discard(self._target)
             if self._target.get_nested_transaction() is savepoint:
                 savepoint.rollback()
 

@@ -1,6 +1,7 @@
 """Keeps a session from serving, inside a call, what it has loaded before the lock.
 
-A call expires the sessions of its own task or thread when it begins. Any other session is expired at its first use.
+A call takes care of the sessions of its own task or thread when it begins, and of any other at its first use.
+The first set-up expires their objects, and the second leaves them to `_reloads`.
 """
 
 from collections.abc import Iterable
@@ -12,7 +13,6 @@ from sqlalchemy import Connection, Engine, event
 from sqlalchemy.exc import InvalidRequestError, UnboundExecutionError
 from sqlalchemy.orm import (
     InstanceState,
-    Mapper,
     Query,
     Session,
     SessionTransaction,
@@ -20,11 +20,13 @@ from sqlalchemy.orm import (
     object_mapper,
 )
 
+from .. import _test_mode
 from .._calls import Call, current_call
 from .._errors import UsageError
 from .._patch import Method, wrap
+from .._set_up import SetUp
 from .._wire import Tokens
-from . import _connections
+from . import _connections, _reloads
 from ._connections import is_attached
 from ._users import LastUsers
 
@@ -38,19 +40,16 @@ class _History:
     commits: int = 0
     connections: WeakSet[Connection] = field(default_factory=WeakSet)
     """Those of its latest transaction."""
-    queried_with: WeakKeyDictionary[object, Tokens] = field(default_factory=WeakKeyDictionary)
-    """The tokens of each statement's latest run. A result makes its objects only when the application reads it."""
 
 
 def install() -> None:
     event.listen(Session, "after_transaction_create", _on_transaction)
+    event.listen(Session, "after_transaction_end", _on_end)
     event.listen(Session, "after_begin", _on_connection)
     event.listen(Session, "after_commit", _on_commit)
     event.listen(Session, "before_flush", _on_use)
     event.listen(Session, "detached_to_persistent", _on_detached_added, raw=True)
     event.listen(Engine, "before_cursor_execute", _on_statement)
-    event.listen(Mapper, "load", _on_load, raw=True)
-    event.listen(Mapper, "refresh", _on_load, raw=True)
     # No event tells of a hit in the identity map. A listener for `do_orm_execute` would change how eager loads run.
     wrap(Session, "get", _get)
     wrap(Query, "get", _get)
@@ -67,13 +66,34 @@ def active() -> list[Session]:
 
 
 def using(connections: Iterable[Connection]) -> set[Session]:
-    return {session for each in connections if (session := _session_of(each)) is not None}
+    return {session for each in connections if (session := session_of(each)) is not None}
 
 
 def adopt(session: Session) -> None:
     """Makes the session one of the running task or thread."""
     for connection in _history(session).connections:
         _connections.adopt(connection)
+
+
+def distrust(session: Session) -> None:
+    """The session has got old values, so it must expire again at its next use."""
+    _histories[session].loaded_with = {}
+
+
+def fenced_binds(session: Session) -> list[Engine | Connection]:
+    """Those that the session can name before it knows a statement."""
+    try:
+        binds = [session.get_bind()]
+    except Exception:  # noqa: BLE001 (the application's own `get_bind` may need a mapper)
+        # SQLAlchemy 2.0 keeps them private.
+        binds = list(vars(session).get("binds", vars(session).get("_Session__binds", {})).values())
+    return [each for each in dict.fromkeys(binds) if is_attached(each)]
+
+
+def has_opened(connection: Connection) -> bool:
+    """Whether a session has taken this connection from the pool by itself."""
+    session = session_of(connection)
+    return session is not None and connection not in fenced_binds(session)
 
 
 def uses_other_engine(session: Session) -> bool:
@@ -102,16 +122,27 @@ def begun_in(call: Call) -> list[Session]:
     return [each for each in own() if each.in_transaction() and _histories[each].begun_in is call]
 
 
-def has_open_work(session: Session) -> bool:
-    if session in _connections.managed or has_explicit_transaction(session):
-        return True
+def is_in_block(session: Session) -> bool:
+    return session in _connections.managed or has_explicit_transaction(session)
+
+
+def has_changes(session: Session) -> bool:
     return bool(session.new or session.deleted) or has_changed_objects(session)
+
+
+def has_open_work(session: Session, set_up: SetUp = SetUp.FIRST) -> bool:
+    """The second set-up lets the application save an object from before the lock whenever it likes."""
+    if is_in_block(session):
+        return True
+    changed = [*session.new, *session.deleted, *filter(session.is_modified, session.dirty)]
+    return any(set_up is SetUp.FIRST or not _reloads.is_older(session, each) for each in changed)
 
 
 def enter(session: Session, call: Call) -> None:
     _expire(session, call)
-    # With AUTOCOMMIT, the session's own transaction can be older than the call.
-    _histories[session].begun_in = call
+    # With AUTOCOMMIT or with unsaved changes, the session's own transaction can be older than the call.
+    if not (is_in_block(session) or any(map(_connections.stays_open, connections_of(session)))):
+        _histories[session].begun_in = call
 
 
 def commit_reads(session: Session) -> None:
@@ -161,6 +192,13 @@ def _on_transaction(session: Session, transaction: SessionTransaction) -> None:
         history.connections.clear()
 
 
+def _on_end(session: Session, transaction: SessionTransaction) -> None:
+    """Inside a test's transaction, the end of a session's own stands for that of the connection's."""
+    if _test_mode.is_on and transaction.parent is None and session in _histories:
+        for connection in filter(_connections.belongs_to_test, list(_histories[session].connections)):
+            _connections.end_reads(connection)
+
+
 def _on_connection(session: Session, transaction: SessionTransaction, connection: Connection) -> None:
     history = _history(session)
     history.connections.add(connection)
@@ -170,6 +208,9 @@ def _on_connection(session: Session, transaction: SessionTransaction, connection
         return
     history.has_attached_engine = True
     _owners[connection] = ref(session)
+    call = current_call()
+    if call and call.set_up is SetUp.SECOND and history.begun_in is not call and has_explicit_transaction(session):
+        raise UsageError(f"this transaction began before the lock was taken. {_connections.CURE}")
     if session.bind is not connection and (begun := _connections.transaction_of(connection)):
         # The options of `Session.connection`, such as a tenant's schema, would end with the transaction.
         usual_options = {**connection.engine.get_execution_options(), **getattr(session, "execution_options", {})}
@@ -182,31 +223,16 @@ def _on_commit(session: Session) -> None:
         _histories[session].commits += 1
 
 
-def _session_of(connection: Connection) -> Session | None:
+def session_of(connection: Connection) -> Session | None:
     owner = _owners.get(connection)
     session = owner() if owner else None
     return session if session is not None and session.in_transaction() else None
 
 
 def _on_statement(connection: Connection, cursor: object, sql: str, parameters: object, context: Any, many: bool) -> None:
-    session = _session_of(connection)
-    if session is None:
-        return
-    _on_use(session)
-    if (statement := getattr(context, "invoked_statement", None)) is not None:
-        call = current_call()
-        _histories[session].queried_with[statement] = call.tokens if call else {}
-
-
-def _on_load(state: InstanceState[Any], context: Any, *_: object) -> None:
-    call = current_call()
-    if call is None or getattr(context, "query", None) is None or context.session not in _histories:
-        return
-    history = _histories[context.session]
-    if not call.tokens.items() <= history.queried_with.get(context.query, call.tokens).items():
-        # The object has the old values by now, so the session must expire again at its next use.
-        history.loaded_with = {}
-        raise UsageError("this result is older than the lock, so it could overwrite newer values. Run its query under the lock")
+    session = session_of(connection)
+    if session is not None:
+        _on_use(session)
 
 
 def _get(get: Method, source: Session | Query[Any], /, *args: Any, **kwargs: Any) -> Any:
@@ -223,20 +249,27 @@ def _on_use(session: Session, *_: object) -> None:
 
 def _on_detached_added(session: Session, state: InstanceState[Any]) -> None:
     """Relationships stay, because `add` still has to follow them to changed objects."""
-    if current_call() is None or state.modified or not _is_fenced(session):
+    call = current_call()
+    if call is None or not _is_fenced(session):
+        return
+    if call.set_up is SetUp.SECOND:
+        _reloads.add(session, state)
         return
     names = [each.key for each in state.mapper.column_attrs if not each.columns[0].primary_key]
-    if names:
+    if names and not state.modified:
         session.expire(state.obj(), names)
 
 
 def _expire(session: Session, call: Call) -> None:
-    if has_changed_objects(session):
+    if call.set_up is SetUp.SECOND:
+        _reloads.begin(session)
+    elif has_changed_objects(session):
         raise UsageError(
             "this session has changes to objects that it had loaded before the lock. "
             "Commit them before the lock, or load the objects inside the block before you change them"
         )
-    session.expire_all()
+    else:
+        session.expire_all()
     _histories[session].loaded_with = call.tokens
 
 

@@ -8,70 +8,108 @@ from sqlalchemy import Connection
 from sqlalchemy.orm import Session
 from sqlalchemy.util import greenlet_spawn
 
-from .._calls import Call, Store, stores
+from .. import _test_mode
+from .._calls import Call, Store, current_call, stores
 from .._errors import UsageError
-from .._sql import left_open
+from .._set_up import SetUp, while_following_origins
+from .._sql import Transaction, left_open
 from .._statements import Effect
-from . import _connections, _sessions
+from . import _connections, _origins, _reloads, _sessions
 
 
 @functools.cache
 def install() -> None:
     _connections.install()
     _sessions.install()
+    _reloads.install()
+    while_following_origins(_origins.switch)
     stores.append(_SQLAlchemy())
 
 
 class _SQLAlchemy(Store):
-    def check(self) -> None:
+    def check(self, set_up: SetUp, using: object) -> None:
         connections = _connections.own_transactions()
+        if set_up is SetUp.FIRST:
+            has_open_work = any(map(_sessions.has_open_work, _sessions.active()))
+        else:
+            _recognise_test(connections)
+            connections = {each: begun for each, begun in connections.items() if _may_get_work(each, begun, using)}
+            has_open_work = any(_sessions.is_in_block(each) for each in _sessions.active() if using in (None, each))
         sessions = _sessions.using(connections)
-        if (
-            any(map(_sessions.has_open_work, _sessions.active()))
-            or any(map(_sessions.uses_other_engine, sessions))
-            or not all(map(_connections.can_end_early, connections))
-        ):
+        if has_open_work or any(map(_sessions.uses_other_engine, sessions)) or not all(map(_connections.can_end_early, connections)):
             raise UsageError(f"a new lock can't be taken inside a transaction or with unsaved changes. {_connections.CURE}")
-        _commit_reads(sessions, connections)
+        _end_reads(sessions, connections)
 
     def enter(self, call: Call) -> None:
         for session in _sessions.active():
             _sessions.enter(session, call)
 
-    def take_turn(self) -> None:
+    def take_turn(self, call: Call) -> None:
         for session in _sessions.own():
-            if not _sessions.has_changed_objects(session):
+            if call.set_up is SetUp.SECOND:
+                _reloads.begin(session)
+            elif not _sessions.has_changed_objects(session):
                 session.expire_all()
 
     def leave(self, call: Call, has_failed: bool) -> None:
         """Commits a transaction that has only read, because SQLAlchemy begins one for each expired attribute."""
-        connections = _connections.begun_in(call)
+        connections = {each: begun for each, begun in _connections.begun_in(call).items() if _ends_its_work(each)}
         sessions = _sessions.using(connections).union(_sessions.begun_in(call))
-        has_written = any(each.effect is Effect.WRITES for each in connections.values())
-        has_changes = has_written or any(map(_sessions.has_open_work, sessions))
+        effect = max((each.effect for each in connections.values()), default=Effect.READS)
+        has_changes = effect is Effect.WRITES or any(_sessions.has_open_work(each, call.set_up) for each in sessions)
+        # A rollback would expire all objects. So after the application's own error, plain reads end as usual.
+        needs_rollback = call.set_up is SetUp.FIRST or call.failure is not None or effect is not Effect.READS
         with ExitStack() as rollbacks:
             for connection in connections:
-                rollbacks.callback(connection.rollback)
+                if not _connections.belongs_to_test(connection):
+                    rollbacks.callback(connection.rollback)
             for session in sessions:
                 rollbacks.callback(_sessions.roll_back, session)
-            if has_failed:
+            if has_failed and (has_changes or needs_rollback or not all(each.is_active for each in sessions)):
                 return
             if has_changes:
                 raise left_open()
-            _commit_reads(sessions, connections)
+            _end_reads(sessions, connections)
+            if call.set_up is SetUp.SECOND:
+                rollbacks.pop_all()
 
-    async def check_async(self) -> None:
-        await _run(self.check)
+    async def check_async(self, set_up: SetUp, using: object) -> None:
+        await _run(lambda: self.check(set_up, using))
 
     async def leave_async(self, call: Call, has_failed: bool) -> None:
         await _run(lambda: self.leave(call, has_failed))
 
 
-def _commit_reads(sessions: Iterable[Session], connections: Iterable[Connection]) -> None:
+def _may_get_work(connection: Connection, transaction: Transaction, using: object) -> bool:
+    """The other transactions stay open beside the call. They refuse a statement of its work."""
+    if using is None:
+        return not (transaction.has_cursor and transaction.effect is Effect.READS)
+    return using is connection or using is _sessions.session_of(connection)
+
+
+def _recognise_test(connections: Iterable[Connection]) -> None:
+    """A test begins its transaction on a connection, and gives that to its sessions."""
+    if _test_mode.is_on and current_call() is None:
+        for connection in connections:
+            if not (_connections.began_by_itself(connection) or _sessions.has_opened(connection)):
+                _connections.give_to_test(connection)
+
+
+def _ends_its_work(connection: Connection) -> bool:
+    """In a test's transaction, only a session can commit."""
+    return not _connections.belongs_to_test(connection) or _sessions.session_of(connection) is not None
+
+
+def _end_reads(sessions: Iterable[Session], connections: Iterable[Connection]) -> None:
+    """Changes of older objects stay in their session, until the application saves them."""
     for session in sessions:
-        _sessions.commit_reads(session)
+        if not _sessions.has_changes(session) and not any(map(_connections.belongs_to_test, _sessions.connections_of(session))):
+            _sessions.commit_reads(session)
     for connection in connections:
-        connection.commit()
+        if _sessions.session_of(connection) or _connections.belongs_to_test(connection):
+            _connections.end_reads(connection)
+        else:
+            connection.commit()
 
 
 async def _run(step: Callable[[], None]) -> None:

@@ -10,15 +10,17 @@ final class Call {
     private final Call outer;
     private final Tokens tokens;
     private final boolean isTest;
+    private final boolean checksOrigin;
     private volatile RuntimeException failure;
     private long commits;
     private int commitsInFlight;
 
-    Call(Call caller, boolean hasTokensOfCaller, Map<String, Long> tokens, boolean isTest) {
+    Call(Call caller, boolean hasTokensOfCaller, Map<String, Long> tokens, boolean isTest, SetUp setUp) {
         this.caller = caller;
         this.outer = hasTokensOfCaller ? caller : null;
         this.tokens = new Tokens(tokens);
         this.isTest = isTest;
+        this.checksOrigin = setUp.isFirst();
     }
 
     Tokens tokens() {
@@ -28,6 +30,11 @@ final class Call {
     /** In test mode, no token goes to a store. */
     boolean isTest() {
         return isTest;
+    }
+
+    /** True in the first set-up. */
+    boolean checksOrigin() {
+        return checksOrigin;
     }
 
     boolean isWithin(Call other) {

@@ -27,23 +27,34 @@ public final class FencedJdbcLockProvider implements ExtensibleLockProvider {
     private final DataSource pool;
     private final LockRowSource source;
     private final ExtensibleLockProvider provider;
+    private final SetUp setUp;
     private volatile boolean isTest = TestLocks.areChosen();
 
+    /** Like {@link #of}, but with the first set-up, as for {@link Fences#Fences(Locks)}. */
+    public FencedJdbcLockProvider(DataSource pool, Function<DataSource, ? extends ExtensibleLockProvider> provider) {
+        this(pool, provider, SetUp.first());
+    }
+
+    private FencedJdbcLockProvider(DataSource pool, Function<DataSource, ? extends ExtensibleLockProvider> provider, SetUp setUp) {
+        this.pool = unshared(Objects.requireNonNull(pool, "pool"));
+        this.source = new LockRowSource(this.pool);
+        this.provider = Objects.requireNonNull(provider.apply(source.proxy(DataSource.class)), "provider");
+        this.setUp = setUp;
+    }
+
     /**
-     * Makes ShedLock's provider, and sends no statement yet.
+     * The advised set-up. It makes ShedLock's provider, and sends no statement yet.
      *
      * @param pool leads to ShedLock's table. The first lock creates the table {@code fencegate_tokens} there, if it is missing
      * @param provider makes the provider from the DataSource that it gets, as {@code JdbcTemplateLockProvider::new} does
      */
-    public FencedJdbcLockProvider(DataSource pool, Function<DataSource, ? extends ExtensibleLockProvider> provider) {
-        this.pool = unshared(Objects.requireNonNull(pool, "pool"));
-        this.source = new LockRowSource(this.pool);
-        this.provider = Objects.requireNonNull(provider.apply(source.proxy(DataSource.class)), "provider");
+    public static FencedJdbcLockProvider of(DataSource pool, Function<DataSource, ? extends ExtensibleLockProvider> provider) {
+        return new FencedJdbcLockProvider(pool, provider, SetUp.second());
     }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
-        return TaskLock.take(configuration.getName(), new RowLease(configuration), isTest);
+        return TaskLock.take(configuration.getName(), new RowLease(configuration), isTest, setUp);
     }
 
     /**
@@ -59,9 +70,14 @@ public final class FencedJdbcLockProvider implements ExtensibleLockProvider {
         return name -> await(name, waitMax, lease);
     }
 
-    /** The provider still takes its row, as the application's tests expect. But no token is drawn, so any database will do. */
-    void enterTestMode() {
-        isTest = true;
+    /** In test mode, the provider still takes its row, as the application's tests expect. No token is drawn, so any database will do. */
+    void apply(Settings settings) {
+        if (settings.isSecondSetUp()) {
+            setUp.makeSecond();
+        }
+        if (settings.testMode()) {
+            isTest = true;
+        }
     }
 
     private Locks.Held await(String name, Duration waitMax, Duration lease) throws SQLException, InterruptedException, TimeoutException {

@@ -23,13 +23,25 @@ public final class FencedLockProvider implements ExtensibleLockProvider {
     private static final AtomicLong HOLDERS = new AtomicLong(Long.MIN_VALUE);
 
     private final RedissonClient redisson;
+    private final SetUp setUp;
     /** Null outside test mode. */
-    private volatile TestTasks testTasks = TestLocks.areChosen() ? new TestTasks() : null;
+    private volatile TestTasks testTasks;
 
-    /** A task's name is the name of its RLock, and of its resource. */
+    /** Like {@link #of}, but with the first set-up, as for {@link Fences#Fences(Locks)}. */
     public FencedLockProvider(RedissonClient redisson) {
+        this(redisson, SetUp.first());
+    }
+
+    private FencedLockProvider(RedissonClient redisson, SetUp setUp) {
         this.redisson = Objects.requireNonNull(redisson, "redisson");
+        this.setUp = setUp;
+        this.testTasks = TestLocks.areChosen() ? new TestTasks(setUp) : null;
         RedissonHolder.requireSupportedVersion();
+    }
+
+    /** The advised set-up. A task's name is the name of its RLock, and of its resource. */
+    public static FencedLockProvider of(RedissonClient redisson) {
+        return new FencedLockProvider(redisson, SetUp.second());
     }
 
     @Override
@@ -39,11 +51,16 @@ public final class FencedLockProvider implements ExtensibleLockProvider {
             return testTasks.lock(configuration);
         }
         RedissonHolder holder = new RedissonHolder(redisson, redisson.getLock(name), HOLDERS.incrementAndGet());
-        return TaskLock.take(name, new Lease(holder, configuration), false);
+        return TaskLock.take(name, new Lease(holder, configuration), false, setUp);
     }
 
-    void enterTestMode() {
-        testTasks = new TestTasks();
+    void apply(Settings settings) {
+        if (settings.isSecondSetUp()) {
+            setUp.makeSecond();
+        }
+        if (settings.testMode()) {
+            testTasks = new TestTasks(setUp);
+        }
     }
 
     private static long msUntil(Instant time) {

@@ -28,8 +28,9 @@ public final class FencedRedis {
         });
     }
 
+    /** In the second set-up's test mode, the commands take the same way, but without the tokens. */
     static boolean needsTokens() {
-        Call call = Scope.call();
-        return call != null && !call.isTest();
+        Call call = Scope.checkedCall();
+        return call != null && !(call.isTest() && call.checksOrigin());
     }
 }

@@ -19,27 +19,41 @@ import javax.sql.DataSource;
 public final class Fences {
     static final Duration WAIT_MAX = Duration.ofSeconds(30);
 
+    private final SetUp setUp;
     private volatile Locks locks;
     /** Null without Spring. */
     private volatile SpringTransactions transactions;
     private final boolean hasChosenTransactions;
 
-    /** Takes its locks from this service, unless the system property {@code fencegate.test-mode} is true. */
+    /** Like {@link #of}, but with the first set-up, which refuses entities and rows from before the lock. */
     public Fences(Locks locks) {
-        Objects.requireNonNull(locks, "locks");
+        this(Objects.requireNonNull(locks, "locks"), SetUp.first());
+    }
+
+    private Fences(Locks locks, SetUp setUp) {
+        this.setUp = setUp;
         this.locks = TestLocks.areChosen() ? new TestLocks(WAIT_MAX) : locks;
         this.hasChosenTransactions = false;
     }
 
-    private Fences(Locks locks, SpringTransactions transactions) {
+    private Fences(Locks locks, SetUp setUp, SpringTransactions transactions) {
+        this.setUp = setUp;
         this.locks = locks;
         this.transactions = transactions;
         this.hasChosenTransactions = true;
     }
 
+    /**
+     * The advised set-up, which {@code fencegate.setup=2} gives to Spring Boot's beans.
+     * It takes its locks from this service, unless the system property {@code fencegate.test-mode} is true.
+     */
+    public static Fences of(Locks locks) {
+        return new Fences(Objects.requireNonNull(locks, "locks"), SetUp.second());
+    }
+
     /** Returns an instance with the same locks, which begins its transactions in this way. Spring Boot's beans have a default. */
     public Fences using(SpringTransactions chosen) {
-        return new Fences(locks, Objects.requireNonNull(chosen, "chosen"));
+        return new Fences(locks, setUp, Objects.requireNonNull(chosen, "chosen"));
     }
 
     /** Runs the work as one transaction under one lock. See {@link #transaction(Collection, Work)}. */
@@ -53,7 +67,7 @@ public final class Fences {
     }
 
     /**
-     * Takes the locks, begins a transaction of Spring, runs the work once, commits, runs the hooks, and releases the locks.
+     * Takes the locks, begins a transaction of Spring with their tokens, runs the work once, commits, runs the hooks, and unlocks.
      * Each exception of the work rolls back, also a checked one.
      *
      * <p>An inner call for the same names joins the transaction. Another thread waits for the real locks, also inside {@code carry}.
@@ -113,7 +127,7 @@ public final class Fences {
     public <T, E extends Exception> T with(Collection<String> names, Work<T, E> work) throws E {
         Objects.requireNonNull(work, "work");
         SortedSet<String> sorted = Tokens.sorted(names);
-        Work<T, E> locked = () -> Scope.lock(sorted, locks).run(work);
+        Work<T, E> locked = () -> Scope.lock(sorted, locks, setUp).run(work);
         Tokens present = Scope.tokens();
         return present != null && sorted.stream().allMatch(present::has) ? locked.run() : apartFromEnded(locked);
     }
@@ -158,6 +172,10 @@ public final class Fences {
         return tokens.headers();
     }
 
+    SetUp setUp() {
+        return setUp;
+    }
+
     void replaceLocks(Locks other) {
         locks = other;
     }
@@ -170,7 +188,7 @@ public final class Fences {
 
     private <T, E extends Exception> T underOwnLocks(Collection<String> names, Work<T, E> work) throws E {
         SortedSet<String> sorted = Tokens.sorted(names);
-        return apartFromEnded(() -> Scope.lockForThread(sorted, locks).run(work));
+        return apartFromEnded(() -> Scope.lockForTransaction(sorted, locks, setUp).run(work));
     }
 
     private <T, E extends Exception> T apartFromEnded(Work<T, E> work) throws E {

@@ -47,6 +47,11 @@ public final class HibernateHooks implements Integrator, SessionFactoryServiceCo
         events.getEventListenerGroup(EventType.MERGE).prependListener(writes);
         events.getEventListenerGroup(EventType.PERSIST).prependListener(writes);
         events.getEventListenerGroup(EventType.POST_INSERT).prependListener(writes);
+        events.getEventListenerGroup(EventType.LOAD).prependListener((event, kind) -> {
+            if (Scope.call() != null) {
+                OrmSession.of(event.getSession()).beforeFind(event.getEntityClassName(), event.getEntityId());
+            }
+        });
         events.getEventListenerGroup(EventType.POST_LOAD).prependListener(event -> {
             EntityOrigins.markRead(event.getEntity());
             OrmSession.of(event.getSession());
@@ -83,7 +88,7 @@ public final class HibernateHooks implements Integrator, SessionFactoryServiceCo
 
         @Override
         public void onPersist(PersistEvent event) {
-            OrmSession.of(event.getSession());
+            OrmSession.of(event.getSession()).olderEntities();
         }
 
         @Override

@@ -24,6 +24,8 @@ final class JdbcProxy extends Forwarder {
     private final Object self;
     /** Of a prepared statement, or of a batch. */
     private Sql sql;
+    /** What this statement has run last. */
+    private Sql executed;
     /** The call in which the rows of this statement or result set were read, or null. */
     private Call readIn;
 
@@ -46,6 +48,12 @@ final class JdbcProxy extends Forwarder {
 
     static SqlTransaction transactionOf(Connection fenced) throws SQLException {
         return fenced.unwrap(Fenced.class).transaction();
+    }
+
+    static void presentFirst(Connection connection) throws SQLException {
+        if (isFenced(connection)) {
+            transactionOf(connection).presentFirst();
+        }
     }
 
     /** False if unknown. */
@@ -77,6 +85,10 @@ final class JdbcProxy extends Forwarder {
             case "setAutoCommit" -> transaction.setAutoCommit((Boolean) arguments[0]);
             case "commit" -> transaction.commit();
             case "close" -> transaction.close();
+            case "setTransactionIsolation", "setReadOnly" -> {
+                transaction.giveWay();
+                return forward(method, arguments);
+            }
             case "rollback" -> {
                 if (arguments != null) {
                     transaction.forgetSettings();
@@ -141,7 +153,7 @@ final class JdbcProxy extends Forwarder {
 
     private void requireFreshRows() throws SQLException {
         Call call = Scope.call();
-        if (call != null && (readIn == null || !readIn.isWithin(call))) {
+        if (call != null && call.checksOrigin() && (readIn == null || !readIn.isWithin(call))) {
             throw new SQLException("This query began before the lock, so its rows may be old. Run it inside the call.",
                 SqlTransaction.INVALID_STATE);
         }
@@ -149,7 +161,7 @@ final class JdbcProxy extends Forwarder {
 
     private Object execute(Method method, Object[] arguments) throws Throwable {
         Statement statement = (Statement) target;
-        Sql executed = arguments == null ? sql : Sql.of((String) arguments[0]);
+        executed = arguments == null ? sql : Sql.of((String) arguments[0]);
         if (arguments == null && !(self instanceof PreparedStatement)) {
             sql = Sql.WRITE;
         }
@@ -179,8 +191,16 @@ final class JdbcProxy extends Forwarder {
         return forward(method, arguments);
     }
 
-    /** No result may lead back to the connection without its proxy. */
-    private Object wrapResult(Object result, Method method, Object[] arguments) {
+    /** No result may lead back to the connection without its proxy. Only rows without a lock do, because a proxy slows each column. */
+    private Object wrapResult(Object result, Method method, Object[] arguments) throws SQLException {
+        if (result instanceof ResultSet rows && self instanceof Statement) {
+            if (executed != null) {
+                transaction.noteRows(executed, rows);
+            }
+            if (Scope.call() == null && !SetUp.followsOrigins() && rows.getConcurrency() == ResultSet.CONCUR_READ_ONLY) {
+                return rows;
+            }
+        }
         Class<?> type = result instanceof ResultSet && method.getName().equals("getObject") ? ResultSet.class : method.getReturnType();
         if (type == Connection.class) {
             return connection();

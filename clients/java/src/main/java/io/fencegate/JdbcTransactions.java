@@ -14,6 +14,10 @@ final class JdbcTransactions {
     private JdbcTransactions() {
     }
 
+    static boolean isOpen() {
+        return !OPEN.get().isEmpty();
+    }
+
     static <T> T run(DataSource source, boolean isTest, Fences.JdbcWork<T> work) throws SQLException {
         Connection outer = OPEN.get().get(source);
         if (outer == null && Frameworks.SPRING_JDBC) {
@@ -38,6 +42,7 @@ final class JdbcTransactions {
         JdbcProxy.transactionOf(connection).begin();
         T result;
         try {
+            JdbcProxy.presentFirst(connection);
             result = work.run(connection);
             JdbcProxy.transactionOf(connection).requireWritesKept();
             connection.commit();

@@ -15,12 +15,12 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.core.Ordered;
 import org.springframework.util.ReflectionUtils;
 
-/** Warns of each provider of ShedLock that isn't fenced. In test mode, it tells the fenced ones instead. It replaces no bean. */
+/** Warns of each provider of ShedLock that isn't fenced. It tells the fenced ones their settings, and replaces no bean. */
 final class LockProviderBeans implements BeanPostProcessor, Ordered {
-    private final boolean isTest;
+    private final Settings settings;
 
-    LockProviderBeans(boolean isTest) {
-        this.isTest = isTest;
+    LockProviderBeans(Settings settings) {
+        this.settings = settings;
     }
 
     /** Spring makes ordered processors first. So this one also sees a provider that another processor needs. */
@@ -42,26 +42,20 @@ final class LockProviderBeans implements BeanPostProcessor, Ordered {
         if (!seen.add(part) || part instanceof ScopedObject) {
             return;
         }
-        if (part instanceof FencedJdbcLockProvider || part instanceof FencedLockProvider) {
-            if (isTest) {
-                enterTestMode(part);
-            }
+        if (part instanceof FencedJdbcLockProvider jdbc) {
+            jdbc.apply(settings);
+            return;
+        }
+        if (part instanceof FencedLockProvider redisson) {
+            redisson.apply(settings);
             return;
         }
         List<Object> wrapped = wrappedBy(part);
         wrapped.forEach(inner -> visit(inner, bean, seen));
-        if (wrapped.isEmpty() && part instanceof LockProvider && !isTest) {
+        if (wrapped.isEmpty() && part instanceof LockProvider && !settings.testMode()) {
             System.getLogger("io.fencegate").log(System.Logger.Level.WARNING, "The bean " + bean + " uses " + part.getClass().getName()
                 + ", which is not fenced. A task that outlives lockAtMostFor can still write. Make a JDBC provider with "
-                + "new FencedJdbcLockProvider(dataSource, source -> ...), or use FencedLockProvider with Redisson.");
-        }
-    }
-
-    private static void enterTestMode(Object provider) {
-        if (provider instanceof FencedJdbcLockProvider jdbc) {
-            jdbc.enterTestMode();
-        } else {
-            ((FencedLockProvider) provider).enterTestMode();
+                + "FencedJdbcLockProvider.of(dataSource, source -> ...), or use FencedLockProvider with Redisson.");
         }
     }
 

@@ -5,7 +5,9 @@ import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.Set;
 import java.util.function.BiPredicate;
+import java.util.stream.Collectors;
 import java.util.stream.IntStream;
 import org.hibernate.bytecode.enhance.spi.LazyPropertyInitializer;
 import org.hibernate.collection.spi.PersistentCollection;
@@ -31,17 +33,35 @@ record OrmChanges(SessionImplementor session) {
     }
 
     boolean exist() {
-        if (session.getActionQueue().hasAnyQueuedActions()) {
-            return true;
-        }
+        return session.getActionQueue().hasAnyQueuedActions() || existExceptIn(Set.of());
+    }
+
+    /** Looks only at entities and their collections, and not at what waits to be inserted or deleted. */
+    boolean existExceptIn(Set<Object> entities) {
         for (Map.Entry<Object, EntityEntry> managed : session.getPersistenceContext().reentrantSafeEntityEntries()) {
-            if (isChanged(managed.getKey(), managed.getValue())) {
+            if (!entities.contains(managed.getKey()) && isChanged(managed.getKey(), managed.getValue())) {
                 return true;
             }
         }
         List<PersistentCollection<?>> collections = new ArrayList<>();
         session.getPersistenceContext().forEachCollectionEntry((collection, entry) -> collections.add(collection), false);
-        return collections.stream().anyMatch(this::isChanged);
+        return collections.stream().anyMatch(each -> (each.getOwner() == null || !entities.contains(each.getOwner())) && isChanged(each));
+    }
+
+    /** The numbers of an entity's properties that have an unsaved change. */
+    Set<Integer> of(Object entity) {
+        EntityEntry entry = session.getPersistenceContext().getEntry(entity);
+        if (entry == null || entry.getStatus() != Status.MANAGED || entry.getLoadedState() == null) {
+            return Set.of();
+        }
+        Type[] types = entry.getPersister().getPropertyTypes();
+        Object[] loaded = entry.getLoadedState();
+        Object[] values = entry.getPersister().getValues(entity);
+        IntStream columns = suspects(entity, entry, values).filter(at -> differs(types[at], loaded[at], values[at]));
+        IntStream others = IntStream.range(0, types.length).filter(at -> types[at] instanceof OneToOneType && values[at] != loaded[at]
+            || values[at] instanceof PersistentCollection<?> own && session.getPersistenceContext().getCollectionEntry(own) != null
+                && isChanged(own));
+        return IntStream.concat(columns, others).boxed().collect(Collectors.toSet());
     }
 
     /** Keeps a flush from writing an entity that only seems changed. The result undoes this, and must run after the flush. */

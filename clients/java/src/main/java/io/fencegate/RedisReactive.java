@@ -71,7 +71,7 @@ final class RedisReactive {
 
         @Override
         protected StatefulConnection<ByteBuffer, ByteBuffer> getSharedReactiveConnection() {
-            return RedisFront.of(factory, Buffers.CODEC, new Sender(pool, Scope.call()));
+            return RedisFront.of(factory, Buffers.CODEC, new Sender(pool, Scope.checkedCall()));
         }
 
         @Override
@@ -107,7 +107,7 @@ final class RedisReactive {
 
         /** Sends a copy that shares the output, because Lettuce completes a command on its own thread. */
         private <K, V, T> void send(RedisCommand<K, V, T> command) {
-            if (Scope.call() != null && Scope.call() != call) {
+            if (Scope.checkedCall() != null && Scope.checkedCall() != call) {
                 throw new InvalidDataAccessApiUsageException("This Redis connection was taken with other locks. Take a new one.");
             }
             RedisTransaction transaction = pool.take();

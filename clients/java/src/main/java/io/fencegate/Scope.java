@@ -6,7 +6,9 @@ import java.util.Deque;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.SortedSet;
+import java.util.stream.Stream;
 
 /** The time that one thread spends in a call. No transaction and no unsaved change may cross its start or its end. */
 final class Scope {
@@ -23,16 +25,21 @@ final class Scope {
     /** A test's own transaction is open around this scope. The stores and the ORM then see no call. */
     private final boolean isInTestTransaction;
     private final boolean changesTokens;
+    private final Pending pending;
+    /** {@link Fences#transaction} runs its work. A test's transaction hides that. */
+    private boolean hasTransaction;
     private volatile boolean ended;
 
-    private Scope(Call call, Map<String, Claim> claims, Collection<Claim> taken, long earlierCommits, boolean isInTestTransaction) {
+    private Scope(
+        Call call, Map<String, Claim> claims, Collection<Claim> taken, long earlierCommits, boolean isInTestTransaction, Pending pending) {
+        this.pending = pending;
         this.call = call;
         this.claims = claims;
         this.taken = taken;
         this.earlierCommits = earlierCommits;
         this.isInTestTransaction = isInTestTransaction;
         this.changesTokens = callAtStores(this) != call();
-        if (changesTokens && call != null && Frameworks.HIBERNATE) {
+        if (changesTokens && call != null && call.checksOrigin() && Frameworks.HIBERNATE) {
             OrmSession.ofThread().forEach(OrmSession::detachAll);
         }
         INNERMOST.set(this);
@@ -41,6 +48,12 @@ final class Scope {
     /** The call that this thread's work at the stores belongs to, or null. */
     static Call call() {
         return callAtStores(innermost());
+    }
+
+    /** Like {@link #call}, but the second set-up has a call also in a test's transaction. For checks that this doesn't disturb. */
+    static Call checkedCall() {
+        Scope scope = innermost();
+        return scope != null && scope.call != null && !scope.call.checksOrigin() ? scope.call : callAtStores(scope);
     }
 
     /** This thread's tokens, or null. */
@@ -62,35 +75,34 @@ final class Scope {
 
     /** Enters the call of another scope. With null, the thread has no tokens. */
     static Scope join(Scope origin) {
-        if (callAtStores(origin) != call()) {
-            Pending.requireNone();
-        }
+        Call joined = callAtStores(origin);
+        Pending pending = joined == call() ? Pending.NONE : Pending.requireNone((joined == null ? call() : joined).checksOrigin());
         return origin == null
-            ? new Scope(null, Map.of(), List.of(), 0, false)
-            : new Scope(origin.call, origin.claims, List.of(), origin.earlierCommits, origin.isInTestTransaction);
+            ? new Scope(null, Map.of(), List.of(), 0, false, pending)
+            : new Scope(origin.call, origin.claims, List.of(), origin.earlierCommits, origin.isInTestTransaction, pending);
     }
 
     /** Takes the locks that the thread's call doesn't have, and this thread's turn for the others. */
-    static Scope lock(SortedSet<String> names, Locks locks) {
-        return open(names, locks, claims());
+    static Scope lock(SortedSet<String> names, Locks locks, SetUp setUp) {
+        return open(names, locks, setUp, claims());
     }
 
     /** Takes the locks that this thread doesn't hold itself. The new call leaves carried tokens behind, because they may be stale. */
-    static Scope lockForThread(SortedSet<String> names, Locks locks) {
+    static Scope lockForTransaction(SortedSet<String> names, Locks locks, SetUp setUp) {
         Map<String, Claim> own = new HashMap<>(claims());
         own.values().removeIf(Claim::isCarried);
-        return open(names, locks, own.keySet().containsAll(names) ? claims() : own);
+        Scope scope = open(names, locks, setUp, own.keySet().containsAll(names) ? claims() : own);
+        scope.hasTransaction = true;
+        return scope;
     }
 
-    private static Scope open(SortedSet<String> names, Locks locks, Map<String, Claim> kept) {
+    private static Scope open(SortedSet<String> names, Locks locks, SetUp setUp, Map<String, Claim> kept) {
         Scope outer = innermost();
         Call caller = outer == null ? null : outer.call;
         boolean isTest = locks instanceof TestLocks;
-        boolean isInTestTransaction = isTest && (caller == null ? Pending.hasTransaction() : outer.isInTestTransaction);
         boolean isNewCall = !kept.keySet().containsAll(names);
-        if (isNewCall && !isInTestTransaction) {
-            Pending.requireNone();
-        }
+        boolean isInTestTransaction = isTest && (isNewCall ? beginsInTestTransaction(outer, setUp) : outer.isInTestTransaction);
+        Pending pending = isNewCall && !isInTestTransaction ? Pending.requireNone(setUp.isFirst()) : Pending.NONE;
         Map<String, Claim> claims = new HashMap<>(kept);
         Deque<Claim> taken = new ArrayDeque<>();
         try {
@@ -98,12 +110,23 @@ final class Scope {
                 taken.push(Claim.take(name, locks, kept.get(name)));
                 claims.put(name, taken.element());
             }
-            Call call = isNewCall ? new Call(caller, kept.size() == claims().size(), tokensOf(claims), isTest) : caller;
-            return new Scope(call, claims, taken, call.commits(), isInTestTransaction);
+            Call call = isNewCall ? new Call(caller, kept.size() == claims().size(), tokensOf(claims), isTest, setUp) : caller;
+            return new Scope(call, claims, taken, call.commits(), isInTestTransaction, pending);
         } catch (RuntimeException | Error error) {
             taken.forEach(Claim::release);
             throw error;
         }
+    }
+
+    /** The first set-up takes any transaction around the outermost call for that of the test. */
+    private static boolean beginsInTestTransaction(Scope outer, SetUp setUp) {
+        if (setUp.isFirst()) {
+            return outer == null || outer.call == null ? Pending.hasTransaction() : outer.isInTestTransaction;
+        }
+        if (!Frameworks.SPRING_TX || !TestTransactions.isOpen() || TestTransactions.isJoinedByApplication()) {
+            return false;
+        }
+        return Stream.iterate(outer, Objects::nonNull, scope -> scope.outer).noneMatch(scope -> scope.hasTransaction && !scope.ended);
     }
 
     <T, E extends Exception> T run(Fences.Work<T, E> work) throws E {
@@ -124,7 +147,7 @@ final class Scope {
         try {
             // A user of ShedLock may unlock on another thread, or in any order.
             if (changesTokens && innermost() == this) {
-                leftovers = Pending.drop();
+                leftovers = dropPending(thrown);
             }
         } finally {
             ended = true;
@@ -155,6 +178,12 @@ final class Scope {
         if (interrupted) {
             Thread.currentThread().interrupt();
         }
+    }
+
+    private List<RuntimeException> dropPending(Throwable thrown) {
+        Call owner = call == null ? callAtStores(outer) : call;
+        boolean mayBeRepeated = call != null && (call.failure() != null || Refusals.invitingRetry(thrown) != null);
+        return pending.drop(owner == null || owner.checksOrigin(), mayBeRepeated);
     }
 
     private RuntimeException failure(Throwable thrown) {

@@ -16,7 +16,7 @@ import org.springframework.core.env.Environment;
 class ShedLockConfiguration {
     @Bean
     static LockProviderBeans fencegateLockProviders(Environment environment) {
-        return new LockProviderBeans(Settings.of(environment).testMode());
+        return new LockProviderBeans(Settings.of(environment));
     }
 
     @Configuration(proxyBeanMethods = false)
@@ -26,7 +26,11 @@ class ShedLockConfiguration {
         @Bean
         @ConditionalOnMissingBean
         LockProvider fencegateLockProvider(ObjectProvider<RedissonClient> redisson, Environment environment) {
-            return Settings.of(environment).testMode() ? new TestTasks() : new FencedLockProvider(redisson.getObject());
+            Settings settings = Settings.of(environment);
+            if (settings.testMode()) {
+                return new TestTasks(settings.isSecondSetUp() ? SetUp.second() : SetUp.first());
+            }
+            return new FencedLockProvider(redisson.getObject());
         }
     }
 }

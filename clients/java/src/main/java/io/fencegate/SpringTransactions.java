@@ -1,8 +1,11 @@
 package io.fencegate;
 
+import java.sql.Connection;
+import java.sql.SQLException;
 import java.util.Objects;
 import java.util.function.Supplier;
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.transaction.CannotCreateTransactionException;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.TransactionStatus;
@@ -53,7 +56,10 @@ public final class SpringTransactions {
     /** Joins only an open transaction. In a hook, Spring would join the one that has ended, and never commit the work. */
     <T, E extends Exception> T inTransaction(Fences.Work<T, E> work) throws E {
         boolean joins = SpringState.isOpen();
-        return run(joins ? TransactionDefinition.PROPAGATION_REQUIRED : TransactionDefinition.PROPAGATION_REQUIRES_NEW, work);
+        return run(joins ? TransactionDefinition.PROPAGATION_REQUIRED : TransactionDefinition.PROPAGATION_REQUIRES_NEW, () -> {
+            presentFirst();
+            return work.run();
+        });
     }
 
     /** In a hook, puts the session and the connection of the ended transaction aside. So a new lock leaves its entities alone. */
@@ -81,6 +87,20 @@ public final class SpringTransactions {
         }
         manager.get().commit(status);
         return result;
+    }
+
+    /** The work may read from a cache, and send nothing. Older holders must be shut out by then. */
+    private static void presentFirst() {
+        if (Scope.call() == null || !Frameworks.SPRING_JDBC) {
+            return;
+        }
+        try {
+            for (Connection connection : SpringState.connect()) {
+                JdbcProxy.presentFirst(connection);
+            }
+        } catch (SQLException error) {
+            throw new CannotCreateTransactionException("The transaction could not present its tokens.", error);
+        }
     }
 
     private static void requireWritesKept() {

@@ -2,6 +2,7 @@ package io.fencegate;
 
 import java.sql.Connection;
 import java.sql.PreparedStatement;
+import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.SQLFeatureNotSupportedException;
 import java.util.function.Predicate;
@@ -27,6 +28,12 @@ final class SqlTransaction extends Transaction {
     /** A statement that may write has succeeded. */
     private boolean hasWritten;
     private SqlEffect effect = SqlEffect.READS;
+    /** The tokens came before the work, which has sent nothing yet. */
+    private boolean hasOnlyTokens;
+    /** The application's first statement, or null. */
+    private Sql first;
+    /** The rows of that statement, or null. */
+    private ResultSet cursor;
 
     SqlTransaction(Connection connection, boolean isTest) {
         this.connection = connection;
@@ -39,16 +46,19 @@ final class SqlTransaction extends Transaction {
         if (guard != null) {
             guard.before(kind);
         }
+        if (kind.isControl() && Scope.checkedCall() != null) {
+            throw new SQLException("Inside a call, use setAutoCommit, commit and rollback in place of their SQL.", INVALID_STATE);
+        }
         if (Scope.call() == null) {
             return runWithoutToken(sql, statement);
-        }
-        if (kind.isControl()) {
-            throw new SQLException("Inside a call, use setAutoCommit, commit and rollback in place of their SQL.", INVALID_STATE);
         }
         if (connection.getAutoCommit()) {
             return runInOwnTransaction(sql, statement);
         }
-        noteStatement();
+        if (kind == SqlKind.SET_TRANSACTION) {
+            giveWay();
+        }
+        noteStatement(sql);
         if (kind != SqlKind.SET_TRANSACTION && kind != SqlKind.ROLLBACK_TO) {
             present();
         }
@@ -67,6 +77,33 @@ final class SqlTransaction extends Transaction {
 
     boolean hasCompleted() {
         return completed;
+    }
+
+    /** Presents the tokens before the work begins. */
+    void presentFirst() throws SQLException {
+        boolean isUntouched = first == null && effect == SqlEffect.READS;
+        try {
+            presentEarly();
+        } catch (SQLException error) {
+            notice(error);
+            throw error;
+        }
+        hasOnlyTokens = presented && isUntouched;
+    }
+
+    /** A server takes some settings only before a transaction's first query. The older holders stay shut out. */
+    void giveWay() throws SQLException {
+        if (hasOnlyTokens) {
+            hasOnlyTokens = false;
+            presented = false;
+            connection.rollback();
+        }
+    }
+
+    void noteRows(Sql sql, ResultSet rows) {
+        if (sql == first) {
+            cursor = rows;
+        }
     }
 
     /** Presents the tokens before the first statement needs them. */
@@ -92,6 +129,7 @@ final class SqlTransaction extends Transaction {
 
     /** Prepares for work whose SQL the library doesn't see. */
     void expect(SqlEffect unseen) throws SQLException {
+        hasOnlyTokens = false;
         presentEarly();
         if (!connection.isClosed() && !connection.getAutoCommit()) {
             effect = effect.and(unseen);
@@ -185,11 +223,35 @@ final class SqlTransaction extends Transaction {
     }
 
     @Override
+    boolean isStreaming() {
+        return hasCursor() && effect.and(first.effect()) == SqlEffect.READS;
+    }
+
+    @Override
     boolean isDisconnected() {
         try {
             return connection.isClosed();
         } catch (SQLException unknown) {
             return false;
+        }
+    }
+
+    private boolean hasCursor() {
+        try {
+            if (cursor != null && cursor.isClosed()) {
+                cursor = null;
+            }
+            return cursor != null;
+        } catch (SQLException closed) {
+            return false;
+        }
+    }
+
+    private void noteStatement(Sql sql) {
+        noteStatement();
+        hasOnlyTokens = false;
+        if (first == null) {
+            first = sql;
         }
     }
 
@@ -213,8 +275,9 @@ final class SqlTransaction extends Transaction {
         } else if (sql.kind() == SqlKind.BEGIN) {
             begin();
         } else if (!connection.getAutoCommit()) {
-            noteStatement();
-            if (!deliberate) {
+            noteStatement(sql);
+            // Work without a lock shouldn't pay for what no call will ask.
+            if (!deliberate || hasCursor()) {
                 noteEffect(sql);
             }
         }
@@ -327,6 +390,11 @@ final class SqlTransaction extends Transaction {
     }
 
     private void requireUsable() throws SQLException {
+        if (belongsToOtherCall() && isIncidental() && isOfThisThread()) {
+            // Only its cursor has kept it open.
+            connection.rollback();
+            reset();
+        }
         if (abandoned || belongsToOtherCall()) {
             throw new SQLException(abandoned ? LEFT_OPEN : OTHER_CALL, INVALID_STATE);
         }
@@ -361,6 +429,9 @@ final class SqlTransaction extends Transaction {
         abandoned = false;
         deliberate = false;
         hasWritten = false;
+        hasOnlyTokens = false;
+        first = null;
+        cursor = null;
         effect = SqlEffect.READS;
         forgetSettings();
     }

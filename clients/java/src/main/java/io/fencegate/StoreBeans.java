@@ -34,6 +34,10 @@ final class StoreBeans implements BeanFactoryPostProcessor, BeanPostProcessor, S
         this.settings = settings;
         this.beans = beans;
         this.interceptor = new Interceptor(settings.testMode());
+        if (settings.isSecondSetUp()) {
+            // Also an application without any lock stops following its entities.
+            SetUp.second();
+        }
     }
 
     /** Spring makes ordered processors first. So this one also sees a pool that another processor needs. */
@@ -58,7 +62,7 @@ final class StoreBeans implements BeanFactoryPostProcessor, BeanPostProcessor, S
             fenced.add(name);
             return fence(source);
         }
-        boolean isRedisStore = !settings.testMode() && settings.redisConnectionFactories().contains(name);
+        boolean isRedisStore = (!settings.testMode() || settings.isSecondSetUp()) && settings.redisConnectionFactories().contains(name);
         if (isRedisStore && bean instanceof LettuceConnectionFactory factory) {
             fenced.add(name);
             return FencedRedis.wrap(factory);
@@ -82,6 +86,9 @@ final class StoreBeans implements BeanFactoryPostProcessor, BeanPostProcessor, S
 
     /** Changes the bean itself, because a copy would take the place of a test's spy. */
     private void complete(Fences fences) {
+        if (settings.isSecondSetUp()) {
+            fences.setUp().makeSecond();
+        }
         if (settings.testMode()) {
             fences.replaceLocks(new TestLocks(settings.waitMax()));
         }

@@ -25,7 +25,7 @@ final class TaskLock implements SimpleLock {
     }
 
     /** Begins the call on this thread, unless the lock is busy. */
-    static Optional<SimpleLock> take(String name, Lease lease, boolean isTest) {
+    static Optional<SimpleLock> take(String name, Lease lease, boolean isTest, SetUp setUp) {
         Tokens outer = Scope.tokens();
         if (outer != null && outer.has(name)) {
             // Also if that lock has expired, because a call must not get a second token.
@@ -33,7 +33,7 @@ final class TaskLock implements SimpleLock {
         }
         TaskLock task = new TaskLock(name, lease);
         try {
-            task.begin(isTest);
+            task.begin(isTest, setUp);
             return Optional.of(task);
         } catch (RuntimeException error) {
             Scope.release(task.afterScope);
@@ -44,13 +44,13 @@ final class TaskLock implements SimpleLock {
         }
     }
 
-    private void begin(boolean isTest) {
+    private void begin(boolean isTest, SetUp setUp) {
         SortedSet<String> names = Tokens.sorted(List.of(name));
         Locks locks = same -> lease.tryAcquire().orElseThrow(() -> new TimeoutException("It is busy."));
         if (isTest) {
             afterScope = Claim.take(name, locks, null)::release;
         }
-        scope = Scope.lock(names, isTest ? new TestLocks(Duration.ZERO) : locks);
+        scope = Scope.lock(names, isTest ? new TestLocks(Duration.ZERO) : locks, setUp);
     }
 
     @Override

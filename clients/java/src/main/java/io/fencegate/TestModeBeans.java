@@ -28,7 +28,7 @@ final class TestModeBeans implements ApplicationContextInitializer<ConfigurableA
                 Settings settings = Settings.of(context.getEnvironment());
                 addIfMissing(beans, "fencegateStores", StoreBeans.class, () -> new StoreBeans(settings, beans));
                 if (Frameworks.SHEDLOCK) {
-                    addIfMissing(beans, "fencegateLockProviders", LockProviderBeans.class, () -> new LockProviderBeans(true));
+                    addIfMissing(beans, "fencegateLockProviders", LockProviderBeans.class, () -> new LockProviderBeans(settings));
                 }
             }
         });

@@ -12,10 +12,15 @@ import net.javacrumbs.shedlock.core.SimpleLock;
 /** Stands in for Redis in test mode. A task's lock never expires, and {@code lockAtLeastFor} counts. */
 final class TestTasks implements ExtensibleLockProvider {
     private final Map<String, Instant> busyUntil = new ConcurrentHashMap<>();
+    private final SetUp setUp;
+
+    TestTasks(SetUp setUp) {
+        this.setUp = setUp;
+    }
 
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
-        return TaskLock.take(configuration.getName(), new Lease(configuration), true);
+        return TaskLock.take(configuration.getName(), new Lease(configuration), true, setUp);
     }
 
     private final class Lease implements TaskLock.Lease {

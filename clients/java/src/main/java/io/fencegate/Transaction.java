@@ -36,12 +36,21 @@ abstract class Transaction {
         return false;
     }
 
+    /** Whether it has only read, and a cursor would end with it. */
+    boolean isStreaming() {
+        return false;
+    }
+
     final boolean isOpen() {
         return listedIn != null;
     }
 
     final boolean belongsToOtherCall() {
         return isOpen() && call != Scope.call();
+    }
+
+    final boolean isOfThisThread() {
+        return listedIn == OF_THREAD.get();
     }
 
     final void markOpen() {

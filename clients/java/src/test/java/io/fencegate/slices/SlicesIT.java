@@ -28,12 +28,14 @@ import org.springframework.boot.test.context.SpringBootTest;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
+import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.test.annotation.DirtiesContext;
 import org.springframework.test.context.DynamicPropertyRegistry;
 import org.springframework.test.context.DynamicPropertySource;
 import org.springframework.test.context.TestPropertySource;
 import org.springframework.test.context.transaction.TestTransaction;
+import org.springframework.transaction.annotation.Propagation;
 import org.springframework.transaction.annotation.Transactional;
 
 /** An application's own tests, in Spring's test transaction. No gate and no lock server takes part. */
@@ -72,6 +74,33 @@ class SlicesIT {
         @DynamicPropertySource
         static void migrate(DynamicPropertyRegistry properties) throws Exception {
             Bank.migrate(properties, "postgres");
+        }
+    }
+
+    @Nested
+    @DataJpaTest(properties = {TEST_MODE, "fencegate.setup=2"})
+    @Import(Misplaced.class)
+    class SecondSetUp extends JpaCases {
+        @DynamicPropertySource
+        static void migrate(DynamicPropertyRegistry properties) throws Exception {
+            Bank.migrate(properties, "postgres");
+        }
+
+        @Test
+        void mistakesAreRefusedInsideAndOutsideTheTestsTransaction() {
+            Fences fences = context.getBean(Fences.class);
+            Misplaced service = context.getBean(Misplaced.class);
+            for (boolean isInside : List.of(true, false)) {
+                assertEquals(isInside, TestTransaction.isActive());
+                assertThrows(IllegalStateException.class, () -> service.inTransaction(() -> fences.with("account/1", () -> 1)));
+                assertThrows(IllegalStateException.class, () -> fences.transaction("account/1", () -> fences.with("account/2", () -> 1)));
+                assertThrows(DataAccessException.class, () -> fences.with("account/1", () -> sql.execute("COMMIT")));
+                fences.with("job", () -> fences.transaction("account/1", () -> service.inTransaction(() -> fences.with("job", () -> 1))));
+                service.inTransaction(() -> context.getBean(Misplaced.class).suspended(() -> fences.transaction("account/1", () -> 1)));
+                if (isInside) {
+                    TestTransaction.end();
+                }
+            }
         }
     }
 
@@ -155,6 +184,18 @@ class SlicesIT {
                 entities.flush();
             }));
             assertEquals(List.of(12, 12), List.of(fixture.paid, paid()));
+        }
+    }
+
+    static class Misplaced {
+        @Transactional
+        public void inTransaction(Runnable work) {
+            work.run();
+        }
+
+        @Transactional(propagation = Propagation.NOT_SUPPORTED)
+        public void suspended(Runnable work) {
+            work.run();
         }
     }
 

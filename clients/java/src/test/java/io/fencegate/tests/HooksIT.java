@@ -126,13 +126,13 @@ class HooksIT {
         try (Stream<Integer> rows = service.sql().queryForStream(query, (row, number) -> row.getInt(1))) {
             takeOver(order, () -> service.db().pay(order, 10));
             Runnable payment = () -> service.locked(order, () -> rows.forEach(paid -> service.write(order, paid + 1)));
-            if (service.form().isFenced()) {
+            if (service.checksOrigin()) {
                 assertMisuse("began before the lock", payment::run);
             } else {
                 payment.run();
             }
         }
-        assertEquals(service.form().isFenced() ? 10 : 1, service.db().paid(order));
+        assertEquals(service.checksOrigin() ? 10 : 1, service.db().paid(order));
     }
 
     @Service.Each

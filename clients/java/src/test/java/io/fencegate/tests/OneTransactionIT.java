@@ -7,6 +7,7 @@ import static io.fencegate.tests.Site.newOrder;
 import static io.fencegate.tests.Site.takeOver;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assumptions.assumeTrue;
 
 import com.zaxxer.hikari.HikariDataSource;
 import io.fencegate.FencedDataSource;
@@ -18,10 +19,14 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.Statement;
 import java.util.List;
+import java.util.Map;
+import java.util.concurrent.atomic.AtomicReference;
 import org.junit.jupiter.api.Test;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.LazyConnectionDataSourceProxy;
 import org.springframework.jdbc.datasource.SingleConnectionDataSource;
+import org.springframework.jdbc.datasource.lookup.AbstractRoutingDataSource;
 import org.springframework.transaction.TransactionDefinition;
 import org.springframework.transaction.support.TransactionTemplate;
 
@@ -38,6 +43,59 @@ class OneTransactionIT {
             throw new IOException();
         }));
         assertEquals(List.of(0, 0), List.of(db.paid(order), db.paid(other)));
+    }
+
+    @Service.Each
+    void workThatReadsFromACacheHasShutOutTheOldHolder(Service service) {
+        assumeTrue(service.form() == Form.TRANSACTION);
+        int order = service.db().order();
+        Site.assertRefused(FencedException.Reason.STALE_TOKEN, order, () -> {
+            Site.expire(order);
+            Site.elsewhere(() -> service.fences().transaction(name(order), () -> "from a cache"));
+            service.db().pay(order, 1);
+        });
+    }
+
+    @EachDatabase
+    void plainJdbcPresentsFirstAndCanStillSetItsIsolation(Database db) throws Exception {
+        int order = db.order();
+        Site.assertRefused(FencedException.Reason.STALE_TOKEN, order, () -> {
+            Site.expire(order);
+            Site.elsewhere(() -> FENCES.transaction(name(order), db.source, connection -> "from a cache"));
+            db.pay(order, 1);
+        });
+        try (HikariDataSource pool = db.pool("_gate")) {
+            FENCES.transaction(name(order), pool, connection -> {
+                connection.setTransactionIsolation(Connection.TRANSACTION_SERIALIZABLE);
+                return pay(connection, order, 1);
+            });
+            FENCES.transaction(name(order), pool, connection -> {
+                connection.createStatement().execute("SET TRANSACTION ISOLATION LEVEL SERIALIZABLE");
+                return pay(connection, order, 1);
+            });
+        }
+        assertEquals(2, db.paid(order));
+    }
+
+    @Test
+    void workCanStillChooseItsDatabase() {
+        AtomicReference<String> chosen = new AtomicReference<>();
+        var routing = new AbstractRoutingDataSource() {
+            @Override
+            protected Object determineCurrentLookupKey() {
+                return chosen.get();
+            }
+        };
+        routing.setTargetDataSources(Map.of("shard", Database.MARIADB.source));
+        routing.setDefaultTargetDataSource(Database.POSTGRES.through(Site.port("postgres_gate")).getDataSource());
+        routing.afterPropertiesSet();
+        var lazy = new LazyConnectionDataSourceProxy(routing);
+        int order = Database.MARIADB.order();
+        FENCES.using(new SpringTransactions(new DataSourceTransactionManager(lazy))).transaction(name(order), () -> {
+            chosen.set("shard");
+            Database.pay(new JdbcTemplate(lazy), order, 1);
+        });
+        assertEquals(1, Database.MARIADB.paid(order));
     }
 
     @Test

@@ -32,6 +32,7 @@ import org.springframework.transaction.support.TransactionTemplate;
 record Service(
     String kind, Form form, Database db, RedissonClient redisson, Fences fences, PlatformTransactionManager manager, JdbcTemplate sql) {
     static final List<Service> ALL = new ArrayList<>();
+    private static final String SECOND = "second set-up";
 
     static {
         for (Database db : Site.IS_LONG ? List.of(Database.POSTGRES, Database.MARIADB) : List.of(Database.POSTGRES)) {
@@ -43,6 +44,11 @@ record Service(
             addJdbc(db, true);
             addJdbc(db, false);
         }
+        Stream.of(Form.WITH, Form.TRANSACTION).map(form -> of(Shop.advised(), SECOND, form, Database.POSTGRES)).forEach(ALL::add);
+    }
+
+    boolean checksOrigin() {
+        return form.isFenced() && !kind.equals(SECOND);
     }
 
     static Service withJpa(Form form, Database db) {

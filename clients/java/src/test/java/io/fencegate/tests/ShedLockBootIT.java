@@ -73,7 +73,7 @@ class ShedLockBootIT {
             context.registerBean("safeAlive", LockProvider.class, () -> keptAlive(table.fenced()));
             context.registerBean("safeWrapped", LockProvider.class, () -> keptAlive(new FencedLockProvider(REDISSON))::lock);
             String log = warningsOf(() -> start(context, false));
-            for (String words : List.of("bean plain ", "bean plainAlive ", "bean plainExecutor ", "new FencedJdbcLockProvider(")) {
+            for (String words : List.of("bean plain ", "bean plainAlive ", "bean plainExecutor ", "FencedJdbcLockProvider.of(")) {
                 assertTrue(log.contains(words), log);
             }
             assertFalse(log.contains("bean safe"), log);

@@ -190,6 +190,47 @@ class ShedLockIT {
         await(table.plain(), task).unlock();
     }
 
+    @Test
+    void renewedJobOutlivesItsFirstLease() {
+        ShedLockTable table = ShedLockTable.in(Database.POSTGRES);
+        table.sql.update("INSERT INTO reports VALUES (?, 0)", report);
+        var timer = new ScheduledThreadPoolExecutor(1);
+        LockProvider provider = new KeepAliveLockProvider(FencedJdbcLockProvider.of(table.pool, ShedLockTable::withDbTime), timer);
+        try {
+            assertMisuse("PT30S", () -> provider.lock(new LockConfiguration(Instant.now(), task, Duration.ofSeconds(29), Duration.ZERO)));
+            run(provider, task, () -> {
+                for (int billed = 1; billed <= 3; billed++) {
+                    table.sql.update("UPDATE shedlock SET lock_until = locked_at + INTERVAL '1' MINUTE WHERE name = ?", task);
+                    elsewhere(callable(timer.getQueue().peek()));
+                    assertTrue(table.leaseMinutes(task) >= 59 && isBusy(provider, task));
+                    save(table, billed);
+                }
+            });
+        } finally {
+            timer.shutdownNow();
+        }
+        assertEquals(3, total(table));
+    }
+
+    @Test
+    void oneTaskCanStayUnfencedAndOtherThreadsNeedCarry() {
+        ShedLockTable table = ShedLockTable.in(Database.POSTGRES);
+        FencedJdbcLockProvider fenced = FencedJdbcLockProvider.of(table.pool, ShedLockTable::withDbTime);
+        LockProvider plain = table.plain();
+        LockProvider provider = lock -> (lock.getName().equals("vacuum") ? plain : fenced).lock(lock);
+        run(provider, "vacuum", () -> table.sql.execute("VACUUM reports"));
+        table.sql.update("INSERT INTO reports VALUES (?, 0)", report);
+        Fences fences = Fences.of(fenced.locks(PATIENCE, HOUR));
+        assertThrows(FencedException.class, () -> run(provider, task, () -> {
+            table.expire(task);
+            elsewhere(callable(() -> run(provider, task, () -> save(table, 10))));
+            elsewhere(callable(() -> save(table, 11)));
+            Runnable carried = fences.carry(() -> save(table, 12));
+            elsewhere(() -> assertThrows(FencedException.class, carried::run));
+        }));
+        assertEquals(11, total(table));
+    }
+
     @EachDatabase
     void taskLocksGuardedRowsInTheSameTable(Database db) {
         ShedLockTable table = ShedLockTable.in(db);

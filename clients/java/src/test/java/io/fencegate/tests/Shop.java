@@ -27,6 +27,15 @@ class Shop {
         return RUNNING.computeIfAbsent(db, Shop::start);
     }
 
+    /** With the second set-up. */
+    static ConfigurableApplicationContext advised() {
+        return Advised.BEHIND_GATE;
+    }
+
+    static ConfigurableApplicationContext advisedInTestMode() {
+        return Advised.IN_TEST_MODE;
+    }
+
     static ConfigurableApplicationContext start(Database db, String... arguments) {
         return new SpringApplicationBuilder(Shop.class).registerShutdownHook(false).properties(
             "spring.main.banner-mode=off",
@@ -61,6 +70,14 @@ class Shop {
     }
 
     record Paid(Runnable reaction) {
+    }
+
+    private static final class Advised {
+        static final ConfigurableApplicationContext BEHIND_GATE = start(Database.POSTGRES, "--fencegate.setup=2");
+        static final ConfigurableApplicationContext IN_TEST_MODE = start(Database.POSTGRES, "--fencegate.setup=2",
+            "--fencegate.test-mode=true",
+            "--spring.datasource.url=" + Database.POSTGRES.url(port("postgres")),
+            "--spring.data.redis.port=" + port("redis"));
     }
 
     static class Nightly {

@@ -1,0 +1,128 @@
+"""Under the advised set-up, what the work loads is fresh, although its session has it from before the lock."""
+
+import contextvars
+
+import pytest
+import sqlalchemy as sa
+from comparison import only_second
+from fencegate import UsageError
+from sqlalchemy.orm import DeclarativeBase, Session, joinedload, load_only, selectinload
+from sqlalchemy_engines import Order, Payment
+
+pytestmark = [only_second, pytest.mark.filterwarnings("error")]
+LOADS = {
+    "get": lambda session, number: session.get(Order, number),
+    "select": lambda session, number: session.scalar(sa.select(Order).filter_by(id=number)),
+    "query": lambda session, number: session.query(Order).filter_by(id=number).one(),
+    "some columns": lambda session, number: session.scalar(sa.select(Order).filter_by(id=number).options(load_only(Order.id))),
+    "join": lambda session, number: session.query(Order).filter_by(id=number).options(joinedload(Order.payments)).one(),
+    "selectin": lambda session, number: session.query(Order).filter_by(id=number).options(selectinload(Order.payments)).one(),
+    "reference": lambda session, number: session.query(Payment).filter_by(order_id=number, amount=100).one().order,
+}
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class VersionedPayment(Base):
+    __table__ = Payment.__table__
+    __mapper_args__ = {"version_id_col": Payment.__table__.c.amount}  # noqa: RUF012
+
+
+@pytest.fixture
+def store(engines):
+    return engines.store
+
+
+@pytest.fixture
+def session(engines):
+    with Session(engines["pass"].execution_options(isolation_level="REPEATABLE READ"), expire_on_commit=False) as session:
+        yield session
+
+
+def add_payment(row, amount):
+    row.world.sql(row.store, f"INSERT INTO payments (order_id, status, amount) VALUES ({row.id}, 'new', {amount})")
+
+
+@pytest.mark.parametrize("load", LOADS)
+def test_each_way_to_load_gives_the_new_row_and_its_relationships(fences, engines, session, row, load):
+    add_payment(row, 1)
+    order = session.get(Order, row.id)
+    [payment] = order.payments
+    row.take_over()
+    add_payment(row, 100)
+    row.world.sql(row.store, f"UPDATE payments SET status = 'paid' WHERE id = {payment.id}")
+    with fences.transaction(row.name, using=session):
+        assert order.paid == 0
+        assert LOADS[load](session, row.id) is order
+        assert (vars(order)["paid"], [each.amount for each in vars(order)["payments"]], vars(payment)["status"]) == (100, [1, 100], "paid")
+        order.paid += 1
+    session.close()
+    assert row.paid == 101
+
+
+def test_only_the_objects_that_the_work_meets_cost_a_query(fences, engines, session, row, other):
+    statements = []
+    kept = session.scalars(sa.select(Order).where(Order.id.in_([row.id, other.id]))).all()
+    with fences.transaction(row.name, using=session):
+        sa.event.listen(session.connection(), "before_cursor_execute", lambda *event: statements.append(event[2]))
+        assert session.get(Order, row.id) is session.get(Order, row.id) in kept
+    session.close()
+    assert len(statements) == 1
+
+
+@pytest.mark.parametrize("origin", ["result", "closed session", "other context", "earlier call"])
+def test_object_of_any_origin_is_loaded_again(fences, engines, session, row, origin):
+    query = sa.select(Order).filter_by(id=row.id)
+    result = session.scalars(query) if origin == "result" else None
+    if origin == "closed session":
+        order = session.scalar(query)
+        session.close()
+    elif origin == "other context":
+        order = contextvars.Context().run(session.scalar, query)
+    elif origin == "earlier call":
+        with fences.hold(row.name):
+            order = session.scalar(query)
+    row.take_over()
+    with fences.hold(row.name):
+        order = result.one() if result else order
+        session.add(order)
+        session.get(Order, row.id).paid += 1
+        session.commit()
+    assert row.paid == 101
+
+
+def test_deleted_row_is_not_found(fences, engines, session, row):
+    add_payment(row, 1)
+    payment = session.query(Payment).filter_by(order_id=row.id).one()
+    number = payment.id
+    row.world.sql(row.store, f"DELETE FROM payments WHERE id = {number}")
+    with fences.hold(row.name):
+        assert session.get(Payment, number) is None
+
+
+def test_change_of_an_old_version_still_fails_the_applications_check(fences, engines, session, row):
+    add_payment(row, 1)
+    payment = session.query(VersionedPayment).filter_by(order_id=row.id).one()
+    row.world.sql(row.store, f"UPDATE payments SET amount = 2 WHERE id = {payment.id}")
+    with pytest.raises(sa.orm.exc.StaleDataError), fences.transaction(row.name, using=session):
+        payment.status = "paid"
+        session.get(VersionedPayment, payment.id)
+
+
+@pytest.mark.parametrize("has_written", [False, True])
+def test_transaction_of_another_session_stays_open_but_takes_no_work(fences, engines, row, has_written):
+    with Session(engines["pass"]) as chunk, Session(engines["pass"]) as writer, chunk.begin():
+        chunk.add(Payment(order_id=row.id))
+        if has_written:
+            chunk.flush()
+        with fences.transaction(row.name, using=writer):
+            writer.get(Order, row.id).paid += 1
+        if has_written:
+            with pytest.raises(UsageError, match="before the lock"), fences.transaction(row.name, using=writer):
+                chunk.get(Order, row.id)
+    with Session(engines["pass"]) as chunk, Session(engines["pass"]) as writer, chunk.begin():
+        with pytest.raises(UsageError, match="before the lock"), fences.transaction(row.name, using=writer):
+            chunk.get(Order, row.id)
+    assert (row.paid, len(row.world.sql(row.store, f"SELECT id FROM payments WHERE order_id = {row.id}"))) == (1, 1)
