@@ -8,6 +8,7 @@
   unfenced    up to 1,000 such payments with plain locks: some are lost
   deny        a service works under `missing: deny`. In Spring, a transaction's timeout works with each driver
   bench       the rate with library and guard, against a recipe by hand. It runs only if you name it
+  unlocked    the processor time of work without a lock, with and without the library. It runs only if you name it
 """
 
 import argparse
@@ -27,6 +28,7 @@ import pauses
 import programs
 import servers
 import sources
+import unlocked
 from instances import STORES, Pair
 
 SERVICES = ["spring", "django"]
@@ -39,7 +41,9 @@ CHECKS = {
     "unfenced": pauses.check_unfenced,
     "deny": ordinary.check_deny,
     "bench": bench.measure,
+    "unlocked": unlocked.measure,
 }
+BENCHMARKS = ["bench", "unlocked"]
 
 
 def main():
@@ -48,7 +52,7 @@ def main():
         sys.exit(f"services: {', '.join(missing)}: missing. `.ci/setup` installs it")
 
     def chosen(names):
-        return [name for name in names if name in options.words] or [name for name in names if name != "bench"]
+        return [name for name in names if name in options.words] or [name for name in names if name not in BENCHMARKS]
 
     # The servers must end with this script.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("services: ended by a signal"))
@@ -68,7 +72,7 @@ def read_options():
     parser = argparse.ArgumentParser(".ci/services", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("words", nargs="*", metavar="WORD", help=", ".join(known))
     parser.add_argument("--payments", type=int, default=5000, help="in each bank (%(default)s)")
-    parser.add_argument("--rounds", type=int, default=16, help="of the benchmark (%(default)s)")
+    parser.add_argument("--rounds", type=int, default=16, help="of a benchmark (%(default)s)")
     parser.add_argument("--seed", type=int, default=os.environ.get("FENCEGATE_SEED", "1"), help="of the payments (%(default)s)")
     options = parser.parse_intermixed_args()
     if unknown := [word for word in options.words if word not in known]:

@@ -128,7 +128,7 @@ _counting = Lock()
 
 def current_call() -> Call | None:
     """The call whose tokens the running code must send. In test mode, the stores only check its work."""
-    block = open_block()
+    block = current_block.get() and open_block()
     return block.call if block and reaches_stores(block.call.set_up) else None
 
 
@@ -151,10 +151,9 @@ def holding_block() -> Block | None:
 
 def current_runner() -> object:
     """The running task, or else the thread."""
-    try:
-        return asyncio.current_task() or current_thread()
-    except RuntimeError:
-        return current_thread()
+    # Without a loop, `current_task` raises, which would slow each statement.
+    loop = asyncio._get_running_loop()
+    return (loop and asyncio.current_task(loop)) or current_thread()
 
 
 def enclosing_blocks() -> Iterator[Block | Carried]:

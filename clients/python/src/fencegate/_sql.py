@@ -1,7 +1,7 @@
 """Sends the tokens first in each transaction of a DB-API connection. Django and SQLAlchemy share this."""
 
 from collections.abc import Callable, Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
 from typing import Any
 
 from . import _statements, _test_mode, _wire
@@ -158,6 +158,20 @@ class Transaction:
         with suppress(Exception):
             rollback()
             self.is_broken = False
+
+
+class _WithoutCall(AbstractContextManager[None]):
+    """Like `refusals(None)`, at a fraction of a generator's cost."""
+
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        if isinstance(error, Exception) and (failure := failure_of(error, None)):
+            raise failure from error
+
+    def __enter__(self) -> None:
+        pass
+
+
+WITHOUT_CALL = _WithoutCall()
 
 
 def failure_of(error: BaseException, call: Call | None) -> Failure | None:

@@ -13,7 +13,7 @@ from .. import _test_mode, _wire
 from .._calls import current_call
 from .._errors import AlreadyCommittedError, FencedError, UsageError
 from .._patch import Method, wrap
-from .._sql import Transaction, refusals
+from .._sql import WITHOUT_CALL, Transaction
 from .._statements import Effect, effect_of
 from ._settings import unfenced
 
@@ -39,9 +39,8 @@ def is_in_own_atomic(db: BaseDatabaseWrapper) -> bool:
 
 def present_first(db: BaseDatabaseWrapper) -> None:
     if current_call():
-        transaction = transactions.get(db) or transactions.setdefault(db, _begin(db))
         with _noting_errors(db):
-            transaction.present_first(db.connection)
+            _transaction_of(db).present_first(db.connection)
 
 
 def close_if_broken(db: BaseDatabaseWrapper, transaction: Transaction) -> None:
@@ -89,7 +88,8 @@ class _FencedMethod:
             original = getattr(super(self._owner, cursor), self._name)
         else:
             original = cursor.__getattr__(self._name)
-        return functools.partial(_WRAPPERS[self._name], original, cursor)
+        wrapper = _WRAPPERS[self._name]
+        return original if wrapper is _fetch and not _is_server_side(cursor) else functools.partial(wrapper, original, cursor)
 
     def __set_name__(self, owner: Any, name: str) -> None:
         self._owner = owner
@@ -105,7 +105,10 @@ def _statement(cursor: Any, sql: object) -> AbstractContextManager[None]:
             call.count_commit()
         return nullcontext()
     if call is None and (db.autocommit or db.vendor not in _FENCES):
-        return refusals(None)
+        return WITHOUT_CALL
+    if call is None and db.in_atomic_block and db.commit_on_exit and not _test_mode.is_on and _transaction_of(db).call is None:
+        # No call can begin before this transaction's end, so its statements don't matter.
+        return WITHOUT_CALL
     if _test_mode.is_on and not is_in_own_atomic(db) and (is_in_test_case(db) or (db.autocommit and db.vendor not in _FENCES)):
         # In production, this statement is a transaction by itself.
         return _begin(db).statement(db.connection, text)
@@ -115,10 +118,8 @@ def _statement(cursor: Any, sql: object) -> AbstractContextManager[None]:
 @contextmanager
 def _in_transaction(db: BaseDatabaseWrapper, driver_cursor: object, sql: str) -> Iterator[None]:
     db.validate_no_broken_transaction()
-    transaction = transactions.get(db)
-    is_single = db.autocommit and transaction is None
-    if transaction is None:
-        transaction = transactions[db] = _begin(db)
+    is_single = db.autocommit and db not in transactions
+    transaction = _transaction_of(db)
     if is_single:
         statement = transaction.single_statement(db.connection, driver_cursor, sql)
     else:
@@ -143,6 +144,10 @@ def _noting_errors(db: BaseDatabaseWrapper) -> Iterator[None]:
         # Django then tests the connection before the next request. Some refusals close it.
         db.errors_occurred = True
         raise
+
+
+def _transaction_of(db: BaseDatabaseWrapper) -> Transaction:
+    return transactions.get(db) or transactions.setdefault(db, _begin(db))
 
 
 def _begin(db: BaseDatabaseWrapper) -> Transaction:
@@ -183,7 +188,8 @@ def _stream(stream: Method, cursor: Any, query: object, *args: Any, **kwargs: An
 
 
 def _fetch(fetch: Method, cursor: Any, *args: Any, **kwargs: Any) -> Any:
-    with _fetching(cursor):
+    """Each fetch of a server-side cursor is a statement."""
+    with _statement(cursor, "SELECT"):
         return fetch(*args, **kwargs)
 
 
@@ -193,11 +199,6 @@ def _iterate(iterate: Method, cursor: Any) -> Iterator[Any]:
         return
     while rows := cursor.fetchmany(cursor.itersize):
         yield from rows
-
-
-def _fetching(cursor: Any) -> AbstractContextManager[None]:
-    """Each fetch of a server-side cursor is a statement."""
-    return _statement(cursor, "SELECT") if _is_server_side(cursor) else nullcontext()
 
 
 def _is_server_side(cursor: Any) -> bool:

@@ -184,7 +184,7 @@ def _on_connect(server: str, driver_connection: object, record: object) -> None:
 
 
 def _progress_of(connection: Connection, *_: object) -> _Progress:
-    return _progress.setdefault(connection, _Progress())
+    return _progress.get(connection) or _progress.setdefault(connection, _Progress())
 
 
 def _on_execute(connection: Connection, *_: object) -> None:

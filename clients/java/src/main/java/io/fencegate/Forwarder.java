@@ -1,12 +1,15 @@
 package io.fencegate;
 
+import java.lang.reflect.Constructor;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.lang.reflect.Proxy;
 import java.util.LinkedHashSet;
+import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.stream.Stream;
 
 /** The base of a proxy that passes most methods on to one object. A proxy is equal only to itself. */
@@ -18,6 +21,14 @@ abstract class Forwarder implements InvocationHandler {
             Set<Class<?>> found = new LinkedHashSet<>(type.getSuperclass() == null ? Set.of() : get(type.getSuperclass()));
             Stream.of(type.getInterfaces()).filter(Forwarder::canImplement).forEach(found::add);
             return found;
+        }
+    };
+
+    /** For each class of a target and each type. {@code Proxy} would look the class up for each statement. */
+    private static final ClassValue<Map<Class<?>, Constructor<?>>> CONSTRUCTORS = new ClassValue<>() {
+        @Override
+        protected Map<Class<?>, Constructor<?>> computeValue(Class<?> type) {
+            return new ConcurrentHashMap<>();
         }
     };
 
@@ -41,7 +52,12 @@ abstract class Forwarder implements InvocationHandler {
         };
     }
 
+    @SuppressWarnings("deprecation") // Its successor makes the very check that this avoids.
     final Object forward(Method method, Object[] arguments) throws Throwable {
+        // Otherwise, Java checks the caller's access at each call.
+        if (!method.isAccessible()) {
+            method.trySetAccessible();
+        }
         try {
             return method.invoke(target, arguments);
         } catch (InvocationTargetException error) {
@@ -55,6 +71,24 @@ abstract class Forwarder implements InvocationHandler {
 
     /** Also has the target's other interfaces, because applications cast to those of their driver or pool. */
     final <T> T proxyLikeTarget(Class<T> type) {
+        Map<Class<?>, Constructor<?>> known = CONSTRUCTORS.get(target.getClass());
+        try {
+            Constructor<?> constructor = known.get(type);
+            if (constructor != null) {
+                return type.cast(constructor.newInstance(this));
+            }
+            T proxy = newProxyLikeTarget(type);
+            constructor = proxy.getClass().getConstructor(InvocationHandler.class);
+            if (constructor.trySetAccessible()) {
+                known.put(type, constructor);
+            }
+            return proxy;
+        } catch (ReflectiveOperationException error) {
+            throw new IllegalStateException("Java has made no proxy for " + type.getName(), error);
+        }
+    }
+
+    private <T> T newProxyLikeTarget(Class<T> type) {
         Set<Class<?>> others = INTERFACES.get(target.getClass());
         if (others.isEmpty()) {
             return proxy(type);

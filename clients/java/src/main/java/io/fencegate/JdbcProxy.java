@@ -211,7 +211,9 @@ final class JdbcProxy extends Forwarder {
         if (!WRAPPED.contains(type)) {
             return result;
         }
-        Sql prepared = arguments != null && arguments[0] instanceof String text && type != ResultSet.class ? Sql.of(text) : Sql.WRITE;
+        Sql prepared = arguments != null && arguments[0] instanceof String text && type != ResultSet.class
+            ? Sql.prepared(text)
+            : Sql.WRITE;
         return new JdbcProxy(result, type, transaction, this, prepared).self;
     }
 

@@ -15,10 +15,11 @@ import org.hibernate.Filter;
 import org.hibernate.Hibernate;
 import org.hibernate.Session;
 import org.hibernate.SessionBuilder;
+import org.hibernate.SessionFactory;
 import org.hibernate.engine.spi.EntityEntry;
-import org.hibernate.engine.spi.LoadQueryInfluencers;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.engine.spi.Status;
+import org.hibernate.internal.FilterImpl;
 import org.hibernate.persister.entity.EntityPersister;
 import org.hibernate.type.CollectionType;
 import org.hibernate.type.ComponentType;
@@ -107,6 +108,10 @@ final class OlderEntities {
 
     private boolean compare(Map<EntityPersister, List<Object>> kinds) {
         try (Session reader = openReader()) {
+            // This is for their collections. Hibernate then plans each query anew.
+            if (kinds.values().stream().anyMatch(entities -> entities.size() > 1)) {
+                reader.setFetchBatchSize(BATCH_SIZE);
+            }
             Map<Object, Object> copies = new IdentityHashMap<>();
             kinds.forEach((persister, entities) -> {
                 List<?> loaded = load(reader, persister.getEntityName(), entities.stream().map(each -> entryOf(each).getId()).toList());
@@ -126,9 +131,10 @@ final class OlderEntities {
     }
 
     /** An empty session that sees the same rows. */
-    @SuppressWarnings("deprecation") // Nothing else names a filter's parameters.
     private Session openReader() {
-        SessionBuilder builder = session.getSessionFactory().withOptions();
+        // Only this interface has the same method in each version.
+        SessionFactory factory = session.getFactory();
+        SessionBuilder builder = factory.withOptions();
         builder.connection(session.getJdbcCoordinator().getLogicalConnection().getPhysicalConnection()).autoJoinTransactions(false);
         if (session.getTenantIdentifierValue() != null) {
             builder.tenantIdentifier(session.getTenantIdentifierValue());
@@ -136,18 +142,15 @@ final class OlderEntities {
         Session reader = builder.openSession();
         reader.setCacheMode(CacheMode.IGNORE);
         reader.setDefaultReadOnly(true);
-        reader.setFetchBatchSize(BATCH_SIZE);
-        LoadQueryInfluencers filters = session.getLoadQueryInfluencers();
-        for (String name : filters.getEnabledFilterNames()) {
+        for (String name : session.getLoadQueryInfluencers().getEnabledFilterNames()) {
             Filter filter = reader.enableFilter(name);
-            for (String parameter : filter.getFilterDefinition().getParameterNames()) {
-                Object value = filters.getFilterParameterValue(name + "." + parameter);
+            ((FilterImpl) session.getEnabledFilter(name)).getParameters().forEach((parameter, value) -> {
                 if (value instanceof Collection<?> list) {
                     filter.setParameterList(parameter, list);
-                } else if (value != null) {
+                } else {
                     filter.setParameter(parameter, value);
                 }
-            }
+            });
         }
         return reader;
     }

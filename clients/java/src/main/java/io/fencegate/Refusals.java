@@ -79,6 +79,9 @@ final class Refusals {
 
     /** The exception itself and its causes, which may form a circle. */
     static List<Throwable> causes(Throwable thrown) {
+        if (thrown == null) {
+            return List.of();
+        }
         return Stream.iterate(thrown, Objects::nonNull, Throwable::getCause).limit(CAUSES_MAX).toList();
     }
 

@@ -101,7 +101,7 @@ final class SqlTransaction extends Transaction {
     }
 
     void noteRows(Sql sql, ResultSet rows) {
-        if (sql == first) {
+        if (sql == first && cursor == null) {
             cursor = rows;
         }
     }

@@ -38,7 +38,7 @@ final class Tokens {
         }
         SortedSet<String> sorted = new TreeSet<>(ORDER);
         for (String name : names) {
-            if (name.isEmpty() || name.codePoints().anyMatch(Tokens::isForbidden)) {
+            if (name.isEmpty() || hasForbidden(name)) {
                 throw new IllegalArgumentException("A lock's name must be valid Unicode, not empty, and without control characters.");
             }
             sorted.add(name);
@@ -88,8 +88,14 @@ final class Tokens {
     }
 
     /** UTF-8 has no form for half a surrogate pair, so two such names would become one. */
-    private static boolean isForbidden(int character) {
-        return Character.isISOControl(character) || Character.getType(character) == Character.SURROGATE;
+    private static boolean hasForbidden(String name) {
+        for (int at = 0; at < name.length(); at = name.offsetByCodePoints(at, 1)) {
+            int character = name.codePointAt(at);
+            if (Character.isISOControl(character) || Character.getType(character) == Character.SURROGATE) {
+                return true;
+            }
+        }
+        return false;
     }
 
     private static byte[] utf8(String text) {

@@ -30,6 +30,7 @@ import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.TimeZone;
+import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
@@ -201,7 +202,7 @@ class ShedLockIT {
             run(provider, task, () -> {
                 for (int billed = 1; billed <= 3; billed++) {
                     table.sql.update("UPDATE shedlock SET lock_until = locked_at + INTERVAL '1' MINUTE WHERE name = ?", task);
-                    elsewhere(callable(timer.getQueue().peek()));
+                    elsewhere(callable(timer.getQueue().stream().filter(step -> !((Future<?>) step).isDone()).findFirst().orElseThrow()));
                     assertTrue(table.leaseMinutes(task) >= 59 && isBusy(provider, task));
                     save(table, billed);
                 }
