@@ -5,7 +5,7 @@ import contextvars
 import pytest
 import sqlalchemy as sa
 from comparison import only_second
-from fencegate import UsageError
+from fencegate import LockNotTakenError, UsageError
 from sqlalchemy.orm import DeclarativeBase, Session, joinedload, load_only, selectinload
 from sqlalchemy_engines import Order, Payment
 
@@ -93,6 +93,18 @@ def test_object_of_any_origin_is_loaded_again(fences, engines, session, row, ori
     assert row.paid == 101
 
 
+def test_retry_after_a_busy_lock_does_not_repeat_an_unsaved_change(world, fences, engines, session, row, other):
+    order = session.get(Order, row.id)
+    world.redis.set(other.name, "busy")
+    with pytest.raises(LockNotTakenError), fences.hold(row.name):
+        session.get(Order, row.id).paid += 1
+        with fences.hold(other.name, wait=0):
+            pass
+    with fences.transaction(row.name, using=session):
+        session.get(Order, row.id).paid += 1
+    assert order.paid == row.paid == 1
+
+
 def test_deleted_row_is_not_found(fences, engines, session, row):
     add_payment(row, 1)
     payment = session.query(Payment).filter_by(order_id=row.id).one()
@@ -122,7 +134,6 @@ def test_transaction_of_another_session_stays_open_but_takes_no_work(fences, eng
         if has_written:
             with pytest.raises(UsageError, match="before the lock"), fences.transaction(row.name, using=writer):
                 chunk.get(Order, row.id)
-    with Session(engines["pass"]) as chunk, Session(engines["pass"]) as writer, chunk.begin():
-        with pytest.raises(UsageError, match="before the lock"), fences.transaction(row.name, using=writer):
-            chunk.get(Order, row.id)
+    with chunk.begin(), pytest.raises(UsageError, match="before the lock"), fences.transaction(row.name, using=writer):
+        chunk.get(Order, row.id)
     assert (row.paid, len(row.world.sql(row.store, f"SELECT id FROM payments WHERE order_id = {row.id}"))) == (1, 1)

@@ -111,14 +111,14 @@ class Store:
     def take_turn(self, call: Call) -> None:
         """Forgets what this task or thread has read before its inner block, because a sibling may have changed it."""
 
-    def leave(self, call: Call, has_failed: bool) -> None:
-        """Ends the transactions that are still open. Raises if that drops a change of a call that hasn't failed."""
+    def leave(self, call: Call, error: BaseException | None) -> None:
+        """Ends the transactions that are still open. Raises if that drops a change, unless the call has an error already."""
 
     async def check_async(self, set_up: SetUp, using: object) -> None:
         self.check(set_up, using)
 
-    async def leave_async(self, call: Call, has_failed: bool) -> None:
-        self.leave(call, has_failed)
+    async def leave_async(self, call: Call, error: BaseException | None) -> None:
+        self.leave(call, error)
 
 
 stores: list[Store] = []

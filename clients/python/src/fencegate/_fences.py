@@ -9,7 +9,14 @@ from contextlib import AbstractContextManager
 from typing import Any, ParamSpec, Self, TypeVar, cast
 
 from . import _test_mode, _wire
-from ._calls import current_call, holding_block, open_block, reaches_stores, stores, within
+from ._calls import (
+    current_call,
+    holding_block,
+    open_block,
+    reaches_stores,
+    stores,
+    within,
+)
 from ._errors import UsageError
 from ._hold import Hold, Sharing
 from ._locks import Locks

@@ -85,7 +85,7 @@ class Hold:
         with self._stack:
             for store in self._stores():
                 with outcome.collect():
-                    store.leave(self._call, outcome.has_failed())
+                    store.leave(self._call, outcome.error())
         outcome.report()
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -93,7 +93,7 @@ class Hold:
         async with self._async_stack:
             for store in self._stores():
                 with outcome.collect():
-                    await store.leave_async(self._call, outcome.has_failed())
+                    await store.leave_async(self._call, outcome.error())
         outcome.report()
 
     def _start(self) -> None:
@@ -191,12 +191,12 @@ class _Outcome:
         self._work_error = work_error
         self._store_error: Exception | None = None
 
-    def has_failed(self) -> bool:
-        return any(error is not None for error in (self._call.failure, self._work_error, self._store_error))
+    def error(self) -> BaseException | None:
+        return next((error for error in (self._call.failure, self._work_error, self._store_error) if error is not None), None)
 
     @contextmanager
     def collect(self) -> Iterator[None]:
-        had_failed = self.has_failed()
+        had_failed = self.error() is not None
         try:
             yield
         except Exception as error:  # noqa: BLE001 (`report` raises it)

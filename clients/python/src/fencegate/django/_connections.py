@@ -53,17 +53,17 @@ class _Django(Store):
                 raise UsageError(f"a new lock can't be taken inside a transaction of {db.alias!r}. {CURE}")
             db.commit()
 
-    def leave(self, call: Call, has_failed: bool) -> None:
+    def leave(self, call: Call, error: BaseException | None) -> None:
         databases = _in_transaction()
         has_changes = any(db.in_atomic_block or transactions[db].effect is Effect.WRITES for db in databases)
         for db in databases:
             if db.in_atomic_block:
                 db.set_rollback(True)
-            elif has_failed or has_changes:
+            elif error is not None or has_changes:
                 db.rollback()
             else:
                 db.commit()
-        if has_changes and not has_failed:
+        if has_changes and error is None:
             raise left_open()
 
     # The async ORM has its connections on another thread.
@@ -71,9 +71,9 @@ class _Django(Store):
         if _without_autocommit:
             await sync_to_async(self.check)(set_up, using)
 
-    async def leave_async(self, call: Call, has_failed: bool) -> None:
+    async def leave_async(self, call: Call, error: BaseException | None) -> None:
         if _without_autocommit:
-            await sync_to_async(self.leave)(call, has_failed)
+            await sync_to_async(self.leave)(call, error)
 
 
 def _in_transaction() -> list[BaseDatabaseWrapper]:

@@ -8,7 +8,7 @@ from sqlalchemy import Connection
 from sqlalchemy.orm import Session
 from sqlalchemy.util import greenlet_spawn
 
-from .. import _test_mode
+from .. import _test_mode, _wire
 from .._calls import Call, Store, current_call, stores
 from .._errors import UsageError
 from .._set_up import SetUp, while_following_origins
@@ -51,21 +51,22 @@ class _SQLAlchemy(Store):
             elif not _sessions.has_changed_objects(session):
                 session.expire_all()
 
-    def leave(self, call: Call, has_failed: bool) -> None:
+    def leave(self, call: Call, error: BaseException | None) -> None:
         """Commits a transaction that has only read, because SQLAlchemy begins one for each expired attribute."""
         connections = {each: begun for each, begun in _connections.begun_in(call).items() if _ends_its_work(each)}
         sessions = _sessions.using(connections).union(_sessions.begun_in(call))
         effect = max((each.effect for each in connections.values()), default=Effect.READS)
         has_changes = effect is Effect.WRITES or any(_sessions.has_open_work(each, call.set_up) for each in sessions)
         # A rollback would expire all objects. So after the application's own error, plain reads end as usual.
-        needs_rollback = call.set_up is SetUp.FIRST or call.failure is not None or effect is not Effect.READS
+        is_own_error = error is not None and call.failure is None and not _wire.allows_retry(error)
+        keeps_objects = call.set_up is SetUp.SECOND and is_own_error and effect is Effect.READS
         with ExitStack() as rollbacks:
             for connection in connections:
                 if not _connections.belongs_to_test(connection):
                     rollbacks.callback(connection.rollback)
             for session in sessions:
                 rollbacks.callback(_sessions.roll_back, session)
-            if has_failed and (has_changes or needs_rollback or not all(each.is_active for each in sessions)):
+            if error is not None and (has_changes or not keeps_objects or not all(each.is_active for each in sessions)):
                 return
             if has_changes:
                 raise left_open()
@@ -76,8 +77,8 @@ class _SQLAlchemy(Store):
     async def check_async(self, set_up: SetUp, using: object) -> None:
         await _run(lambda: self.check(set_up, using))
 
-    async def leave_async(self, call: Call, has_failed: bool) -> None:
-        await _run(lambda: self.leave(call, has_failed))
+    async def leave_async(self, call: Call, error: BaseException | None) -> None:
+        await _run(lambda: self.leave(call, error))
 
 
 def _may_get_work(connection: Connection, transaction: Transaction, using: object) -> bool:
