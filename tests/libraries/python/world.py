@@ -64,6 +64,7 @@ class World(servers.Site):
                 client = ["mariadb", "--no-defaults", "-h127.0.0.1", f"-P{self.ports[3306]}", "-uapp", "-psecret", "shop"]
                 subprocess.run(client, input=guard, text=True, check=True)
             self.sql(store, "CREATE TABLE payments (id serial PRIMARY KEY, order_id int, status varchar(20), amount int)")
+            self.sql(store, "CREATE TABLE people (id serial PRIMARY KEY, boss_id int, points int, notes json)")
         pay = "UPDATE orders SET paid = paid + 1 WHERE id = wanted"
         self.sql("postgres", f"CREATE FUNCTION pay(wanted int) RETURNS void LANGUAGE sql AS '{pay}'")
         self.sql("postgres", "CREATE TABLE receipts (id int UNIQUE DEFERRABLE INITIALLY DEFERRED); CREATE SEQUENCE numbers")

@@ -35,7 +35,8 @@ def engine(transactional_db):
     Order.objects.create(id=7, paid=0)
     driver = {"postgresql": "postgresql+psycopg", "mysql": "mysql+pymysql", "sqlite": "sqlite"}[connection.vendor]
     parts = (connection.settings_dict[key] or None for key in ("USER", "PASSWORD", "HOST", "PORT", "NAME"))
-    engine = sa.create_engine(sa.URL.create(driver, *parts), poolclass=sa.NullPool)
+    options = {"check_same_thread": False} if driver == "sqlite" else {}
+    engine = sa.create_engine(sa.URL.create(driver, *parts), poolclass=sa.NullPool, connect_args=options)
     if driver == "sqlite":
         # SQLAlchemy's advice for savepoints.
         sa.event.listen(engine, "connect", lambda driver, _: setattr(driver, "isolation_level", None))
@@ -96,6 +97,21 @@ def test_misplaced_transaction_of_a_session(engine, joins):
         session.close()
         outer.rollback()
     assert Order.objects.get().paid == 0
+
+
+@with_library
+def test_view_on_another_thread_uses_the_tests_session(engine):
+    def view():
+        with fences.hold("order/7"):
+            session.execute(sa.text("UPDATE till_order SET paid = paid + 1"))
+            session.commit()
+
+    with engine.connect() as db, db.begin(), Session(db, join_transaction_mode="create_savepoint") as session:
+        session.execute(sa.text("UPDATE till_order SET paid = 10"))
+        session.commit()
+        with ThreadPoolExecutor(1) as pool:
+            pool.submit(view).result()
+        assert db.scalar(sa.text("SELECT paid FROM till_order")) == 11
 
 
 def test_session_inside_an_outer_transaction(engine):

@@ -13,6 +13,7 @@ from contextlib import (
     asynccontextmanager,
     contextmanager,
     nullcontext,
+    suppress,
 )
 from typing import Any
 
@@ -64,7 +65,7 @@ class RedisLocks:
             with self._renewals.keeping(name, holder) if self._renews else nullcontext():
                 yield int(token)
         finally:
-            with releasing(name):
+            with releasing(name) if token else suppress(redis.RedisError):
                 if not self._release([name], [holder]) and token:
                     log.warning(_EXPIRED, name)
 
@@ -77,7 +78,7 @@ class RedisLocks:
             with self._renewals.keeping_async(name, holder) if self._renews else nullcontext():
                 yield int(token)
         finally:
-            with releasing(name):
+            with releasing(name) if token else suppress(redis.RedisError):
                 if not await finish(self._release([name], [holder])) and token:
                     log.warning(_EXPIRED, name)
 

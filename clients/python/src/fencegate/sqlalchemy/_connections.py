@@ -121,8 +121,13 @@ def belongs_to_test(connection: Connection) -> bool:
     return _progress_of(connection).belongs_to_test
 
 
-def give_to_test(connection: Connection) -> None:
-    _progress_of(connection).belongs_to_test = True
+def take_from_test(connection: Connection) -> None:
+    _progress_of(connection).belongs_to_test = False
+
+
+def is_blocked_by_cursor() -> bool:
+    """While MySQL streams rows, its connection takes no other query."""
+    return any(begun.has_cursor and begun.call and each.dialect.name in ("mysql", "mariadb") for each, begun in own_transactions().items())
 
 
 def end_reads(connection: Connection) -> None:
@@ -196,6 +201,8 @@ def _on_execute(connection: Connection, *_: object) -> None:
 def _on_begin(connection: Connection, *_: object) -> None:
     progress = _progress_of(connection)
     progress.has_begun = True
+    # A test begins its transaction on a connection, and gives that to its sessions.
+    progress.belongs_to_test = _test_mode.is_on and not progress.by_itself and current_call() is None
     if is_attached(connection):
         _begin(connection, current_call()).began_by_itself = progress.by_itself
 

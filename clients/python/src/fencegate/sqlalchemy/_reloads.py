@@ -1,26 +1,31 @@
 """For the second set-up: an object from before the lock keeps its values, until a `get` or a query of the call meets it.
 
-Then all that it had loaded is loaded again at once, because asyncio has no lazy loading. Its unsaved changes stay.
+Then it is loaded again, and so are the older objects that it leads to.
 """
 
-import math
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
-from sqlalchemy import event, inspect
-from sqlalchemy.orm import InstanceState, Mapper, PassiveFlag, Session, loading
+from sqlalchemy import inspect
+from sqlalchemy.orm import Mapper, PassiveFlag, Session, loading
 
 from .._calls import current_call
 from .._patch import Method, method_of, wrap
+from . import _values
+from ._values import State
 
-State = InstanceState[Any]
 _MAY_LOAD = PassiveFlag.SQL_OK | PassiveFlag.RELATED_OBJECT_OK
+# After so many objects, the call probably wants the others of their class too. One query then loads them all.
+_SINGLE_RELOADS_MAX = 10
 
 
 def install() -> None:
     method_of(loading, "_new_runid")
+    method_of(Session, "_remove_newly_deleted")
     wrap(Session, "_identity_lookup", _look_up)
-    event.listen(Mapper, "refresh", _on_refresh, raw=True, restore_load_context=True)
 
 
 def begin(session: Session) -> None:
@@ -50,54 +55,45 @@ class _Lookup:
         self._first_run: int = loading._new_runid()
         self.is_old = WeakKeyDictionary(dict.fromkeys(self._objects.all_states(), True))
         self.older: WeakSet[State] = WeakSet([*self.is_old, *map(inspect, session.new)])
-        self.is_paused = False
-        self._expired: WeakKeyDictionary[State, list[str]] = WeakKeyDictionary()
-        self._incomplete: list[tuple[object, list[str]]] = []
+        self._is_paused = False
+        self._reloads = 0
 
     def __call__(self, key: Any, default: Any = None) -> Any:
-        found = type(self._objects).get(self._objects, key)
-        if found is None:
-            return default
-        if current_call() and not self.is_paused:
-            state = inspect(found)
-            # A query can run before the lock, and make its objects inside it.
-            if self.is_old.get(state, (state.runid or math.inf) < self._first_run):
-                self._expire(state)
-        return found
+        get = type(self._objects).get
+        found = get(self._objects, key)
+        if found is not None and not self._is_paused and current_call() and self._needs_reload(state := inspect(found)):
+            with self.paused():
+                self._reload_from(state)
+        # The object is gone if its row is.
+        return get(self._objects, key, default)
 
-    def complete(self, state: State, session: Session, run: int) -> None:
-        """Loads what the object's new row has left out, such as its relationships."""
-        names = self._expired.pop(state, None)
-        if names is None:
-            return
-        self.is_old[state] = run < self._first_run
-        self._incomplete.append((state.obj(), names))
-        # A relationship leads to further objects. They wait in the list, so that a long chain needs no deep stack.
-        if len(self._incomplete) > 1:
-            return
+    @contextmanager
+    def paused(self) -> Iterator[None]:
+        was_paused, self._is_paused = self._is_paused, True
         try:
-            with session.no_autoflush:
-                for instance, wanted in self._incomplete:
-                    if missing := [name for name in wanted if name not in vars(instance)]:
-                        session.refresh(instance, missing)
+            yield
         finally:
-            self._incomplete.clear()
+            self._is_paused = was_paused
 
-    def _expire(self, state: State) -> None:
-        self.is_old[state] = False
-        mapper = state.mapper
-        changed = {each.key for each in state.attrs if each.history.has_changes()} if state.modified else set()
-        # With the row's new version, a change that comes from an old value would pass the application's own check.
-        if state.session is None or (changed and mapper.version_id_col is not None):
-            return
-        # Only the query that has filled a `query_expression` knows it.
-        columns = [each.key for each in mapper.column_attrs if ("query_expression", True) not in each.strategy_key]
-        names = [name for name in (*columns, *mapper.relationships.keys()) if name in state.dict and name not in changed]
-        if names:
-            state.session.expire(state.obj(), names)
-            self._expired[state] = names
-            # This makes `get` ask the database.
-            state.expired = True
+    def _needs_reload(self, state: State) -> bool:
+        """A query can run before the lock, and make its objects inside it. What the application has built can lead to older ones."""
+        return state.persistent and self.is_old.get(state, (state.runid or 0) < self._first_run)
+
+    def _reload_from(self, first: State) -> None:
+        self._reloads += 1
+        states = [first]
+        if self._reloads > _SINGLE_RELOADS_MAX:
+            states = [each for each in self._objects.all_states() if each.mapper is first.mapper and self._needs_reload(each)]
+        seen = set(states)
+        while states:
+            by_class: dict[Mapper[Any], list[State]] = defaultdict(list)
+            for state in filter(self._needs_reload, states):
+                by_class[state.mapper].append(state)
+            for group in by_class.values():
+                _values.reload(group)
+                self.is_old.update(dict.fromkeys(group, False))
+            states = list(dict.fromkeys(each for state in states for each in _values.related(state) if each not in seen))
+            seen.update(states)
 
 
 def _lookup_of(session: Session) -> _Lookup | None:
@@ -109,14 +105,5 @@ def _look_up(look_up: Method, session: Session, /, *args: Any, **kwargs: Any) ->
     lookup = _lookup_of(session)
     if lookup is None or kwargs.get("passive", _MAY_LOAD) & _MAY_LOAD == _MAY_LOAD:
         return look_up(session, *args, **kwargs)
-    lookup.is_paused = True
-    try:
+    with lookup.paused():
         return look_up(session, *args, **kwargs)
-    finally:
-        lookup.is_paused = False
-
-
-def _on_refresh(state: State, context: Any, *_: object) -> None:
-    session = state.session
-    if session is not None and hasattr(context, "runid") and (lookup := _lookup_of(session)):
-        lookup.complete(state, session, context.runid)

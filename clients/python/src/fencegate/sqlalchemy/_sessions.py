@@ -90,12 +90,6 @@ def fenced_binds(session: Session) -> list[Engine | Connection]:
     return [each for each in dict.fromkeys(binds) if is_attached(each)]
 
 
-def has_opened(connection: Connection) -> bool:
-    """Whether a session has taken this connection from the pool by itself."""
-    session = session_of(connection)
-    return session is not None and connection not in fenced_binds(session)
-
-
 def uses_other_engine(session: Session) -> bool:
     return not all(map(is_attached, connections_of(session)))
 
@@ -124,10 +118,6 @@ def begun_in(call: Call) -> list[Session]:
 
 def is_in_block(session: Session) -> bool:
     return session in _connections.managed or has_explicit_transaction(session)
-
-
-def has_changes(session: Session) -> bool:
-    return bool(session.new or session.deleted) or has_changed_objects(session)
 
 
 def has_open_work(session: Session, set_up: SetUp = SetUp.FIRST) -> bool:
@@ -208,6 +198,9 @@ def _on_connection(session: Session, transaction: SessionTransaction, connection
         return
     history.has_attached_engine = True
     _owners[connection] = ref(session)
+    if _test_mode.is_on and connection not in fenced_binds(session):
+        # The session has taken it from the pool.
+        _connections.take_from_test(connection)
     call = current_call()
     if call and call.set_up is SetUp.SECOND and history.begun_in is not call and has_explicit_transaction(session):
         raise UsageError(f"this transaction began before the lock was taken. {_connections.CURE}")

@@ -8,8 +8,8 @@ from sqlalchemy import Connection
 from sqlalchemy.orm import Session
 from sqlalchemy.util import greenlet_spawn
 
-from .. import _test_mode, _wire
-from .._calls import Call, Store, current_call, stores
+from .. import _wire
+from .._calls import Call, Store, stores
 from .._errors import UsageError
 from .._set_up import SetUp, while_following_origins
 from .._sql import Transaction, left_open
@@ -32,13 +32,13 @@ class _SQLAlchemy(Store):
         if set_up is SetUp.FIRST:
             has_open_work = any(map(_sessions.has_open_work, _sessions.active()))
         else:
-            _recognise_test(connections)
             connections = {each: begun for each, begun in connections.items() if _may_get_work(each, begun, using)}
             has_open_work = any(_sessions.is_in_block(each) for each in _sessions.active() if using in (None, each))
         sessions = _sessions.using(connections)
         if has_open_work or any(map(_sessions.uses_other_engine, sessions)) or not all(map(_connections.can_end_early, connections)):
-            raise UsageError(f"a new lock can't be taken inside a transaction or with unsaved changes. {_connections.CURE}")
-        _end_reads(sessions, connections)
+            cause = "or with unsaved changes" if set_up is SetUp.FIRST else "that is explicit or has written, as by an autoflush"
+            raise UsageError(f"a new lock can't be taken inside a transaction {cause}. {_connections.CURE}")
+        _end_reads(sessions, connections, set_up)
 
     def enter(self, call: Call) -> None:
         for session in _sessions.active():
@@ -70,7 +70,7 @@ class _SQLAlchemy(Store):
                 return
             if has_changes:
                 raise left_open()
-            _end_reads(sessions, connections)
+            _end_reads(sessions, connections, call.set_up)
             if call.set_up is SetUp.SECOND:
                 rollbacks.pop_all()
 
@@ -88,23 +88,16 @@ def _may_get_work(connection: Connection, transaction: Transaction, using: objec
     return using is connection or using is _sessions.session_of(connection)
 
 
-def _recognise_test(connections: Iterable[Connection]) -> None:
-    """A test begins its transaction on a connection, and gives that to its sessions."""
-    if _test_mode.is_on and current_call() is None:
-        for connection in connections:
-            if not (_connections.began_by_itself(connection) or _sessions.has_opened(connection)):
-                _connections.give_to_test(connection)
-
-
 def _ends_its_work(connection: Connection) -> bool:
     """In a test's transaction, only a session can commit."""
     return not _connections.belongs_to_test(connection) or _sessions.session_of(connection) is not None
 
 
-def _end_reads(sessions: Iterable[Session], connections: Iterable[Connection]) -> None:
+def _end_reads(sessions: Iterable[Session], connections: Iterable[Connection], set_up: SetUp) -> None:
     """Changes of older objects stay in their session, until the application saves them."""
     for session in sessions:
-        if not _sessions.has_changes(session) and not any(map(_connections.belongs_to_test, _sessions.connections_of(session))):
+        has_changes = set_up is SetUp.SECOND and (session.new or session.deleted or session.dirty)
+        if not has_changes and not any(map(_connections.belongs_to_test, _sessions.connections_of(session))):
             _sessions.commit_reads(session)
     for connection in connections:
         if _sessions.session_of(connection) or _connections.belongs_to_test(connection):
