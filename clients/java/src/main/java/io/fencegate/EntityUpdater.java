@@ -2,6 +2,7 @@ package io.fencegate;
 
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
@@ -15,6 +16,7 @@ import org.hibernate.collection.spi.PersistentCollection;
 import org.hibernate.engine.spi.CollectionEntry;
 import org.hibernate.engine.spi.CollectionKey;
 import org.hibernate.engine.spi.EntityEntry;
+import org.hibernate.engine.spi.EntityHolder;
 import org.hibernate.engine.spi.PersistenceContext;
 import org.hibernate.engine.spi.SessionImplementor;
 import org.hibernate.event.service.spi.EventListenerRegistry;
@@ -25,6 +27,7 @@ import org.hibernate.event.spi.PostLoadEventListener;
 import org.hibernate.persister.entity.EntityPersister;
 import org.hibernate.type.CollectionType;
 import org.hibernate.type.ComponentType;
+import org.hibernate.type.EntityType;
 import org.hibernate.type.Type;
 
 /**
@@ -33,8 +36,9 @@ import org.hibernate.type.Type;
  */
 final class EntityUpdater {
     private final SessionImplementor session;
-    /** The application may still have these, and Hibernate would ignore a change of them. */
-    private final List<PersistentCollection<?>> replaced = new ArrayList<>();
+    private final List<ReplacedCollection> replaced = new ArrayList<>();
+    /** The entities that the present update has detached. */
+    private final Set<Object> gone = Collections.newSetFromMap(new IdentityHashMap<>(1));
 
     EntityUpdater(SessionImplementor session) {
         this.session = session;
@@ -46,26 +50,25 @@ final class EntityUpdater {
 
     /** The copy is null if the row is gone. True if a row has changed. */
     boolean update(Map<Object, Object> copies, SessionImplementor reader) {
-        boolean hasChanged = false;
-        List<Object> gone = new ArrayList<>();
+        gone.clear();
+        copies.forEach((entity, copy) -> {
+            // A row of another subclass needs a new entity. The flush of a changed one fails, as without the library.
+            if ((copy == null || copy.getClass() != entity.getClass()) && new OrmChanges(session).of(entity).isEmpty()) {
+                gone.add(entity);
+            }
+        });
+        gone.forEach(session::detach);
+        boolean hasChanged = !gone.isEmpty();
         for (Map.Entry<Object, Object> pair : copies.entrySet()) {
-            if (pair.getValue() == null) {
-                gone.add(pair.getKey());
-            } else {
+            if (pair.getValue() != null && session.getPersistenceContext().isEntryFor(pair.getKey())) {
                 hasChanged |= update(pair.getKey(), pair.getValue(), reader);
             }
         }
-        // The flush of a changed one fails, as without the library.
-        gone.stream().filter(entity -> new OrmChanges(session).of(entity).isEmpty()).forEach(session::detach);
-        return hasChanged || !gone.isEmpty();
+        return hasChanged;
     }
 
-    void requireNoLostChange() {
-        if (replaced.stream().anyMatch(PersistentCollection::isDirty)) {
-            replaced.clear();
-            throw new IllegalStateException("A collection from before the lock was changed, but its entity has got a newer one. "
-                + "Get the collection from the entity again, and change that.");
-        }
+    void passChangesOn() {
+        replaced.forEach(ReplacedCollection::passChangesOn);
     }
 
     private boolean update(Object entity, Object copy, SessionImplementor reader) {
@@ -85,12 +88,17 @@ final class EntityUpdater {
                 continue;
             }
             if (newer[at] == LazyPropertyInitializer.UNFETCHED_PROPERTY && persister instanceof LazyPropertyInitializer lazy) {
-                newer[at] = lazy.initializeLazyProperty(persister.getPropertyNames()[at], copy, reader);
+                // This loads its whole group.
+                lazy.initializeLazyProperty(persister.getPropertyNames()[at], copy, reader);
+                newer = persister.getValues(copy);
             }
             if (!match(types[at], values[at], newer[at])) {
                 set(entity, entry, at, newValue(types[at], entity, values[at], newer[at]));
                 hasChanged = true;
             }
+        }
+        if (hasChanged) {
+            forgetUniqueKeys(entity, entry);
         }
         if (hasChanged && unsaved.isEmpty()) {
             runPostLoad(entity, entry);
@@ -114,18 +122,47 @@ final class EntityUpdater {
     }
 
     private Object newValue(Type type, Object entity, Object value, Object newer) {
-        if (!(value instanceof PersistentCollection<?> older)) {
-            return type.replace(newer, value, session, entity, new IdentityHashMap<>());
+        if (value instanceof PersistentCollection<?> older) {
+            return newCollection(type, entity, older);
         }
-        // The application may be iterating over the older collection, so that one stays as it is.
+        if (type instanceof EntityType reference && newer != null) {
+            boolean isEager = isLoaded(value) || isLoaded(newer);
+            return session.internalLoad(reference.getAssociatedEntityName(), idOf(newer), isEager, false);
+        }
+        if (type instanceof ComponentType embedded && value != null && newer != null && value.getClass() == newer.getClass()) {
+            Type[] types = embedded.getSubtypes();
+            Object[] parts = embedded.getPropertyValues(value);
+            Object[] newerParts = embedded.getPropertyValues(newer);
+            for (int at = 0; at < types.length; at++) {
+                if (!match(types[at], parts[at], newerParts[at])) {
+                    parts[at] = newValue(types[at], entity, parts[at], newerParts[at]);
+                }
+            }
+            return embedded.replacePropertyValues(value, parts, session);
+        }
+        return newer == null ? null : type.replace(newer, value, session, entity, new IdentityHashMap<>());
+    }
+
+    /** The application may be iterating over the older collection, so that one stays as it is. */
+    private Object newCollection(Type type, Object entity, PersistentCollection<?> older) {
         PersistenceContext context = session.getPersistenceContext();
         CollectionEntry entry = context.removeCollectionEntry(older);
         context.removeCollectionByKey(new CollectionKey(entry.getLoadedPersister(), entry.getLoadedKey()));
         older.unsetSession(session);
-        replaced.add(older);
         Object collection = type.assemble(type.disassemble(older, session, entity), session, entity);
         Hibernate.initialize(collection);
+        replaced.add(new ReplacedCollection(older, collection));
         return collection;
+    }
+
+    /** Hibernate also finds an entity by its unique keys, as for a one-to-one. Only the removal of its holder forgets those. */
+    private void forgetUniqueKeys(Object entity, EntityEntry entry) {
+        PersistenceContext context = session.getPersistenceContext();
+        EntityHolder holder = context.removeEntityHolder(entry.getEntityKey());
+        context.addEntityHolder(entry.getEntityKey(), entity).setEntityEntry(entry);
+        if (holder != null && holder.getProxy() != null) {
+            context.addProxy(entry.getEntityKey(), holder.getProxy());
+        }
     }
 
     private void runPostLoad(Object entity, EntityEntry entry) {
@@ -149,9 +186,19 @@ final class EntityUpdater {
             Object[] newerParts = embedded.getPropertyValues(newer);
             return IntStream.range(0, types.length).allMatch(at -> match(types[at], parts[at], newerParts[at]));
         }
-        return type.isAssociationType()
+        if (type instanceof EntityType reference) {
+            // Its own comparison would take a one-to-one's new partner for the old one, because both refer to this entity.
+            Type id = reference.getAssociatedEntityPersister(session.getFactory()).getIdentifierType();
+            return id.isEqual(idOf(value), idOf(newer), session.getFactory())
+                && !(isLoaded(value) && gone.contains(Hibernate.unproxy(value)));
+        }
+        return type.isAnyType()
             ? type.isEqual(value, newer, session.getFactory())
             : OrmChanges.areCopiesEqual(type, value, newer, session.getFactory());
+    }
+
+    private Object idOf(Object entity) {
+        return session.getFactory().getPersistenceUnitUtil().getIdentifier(entity);
     }
 
     private boolean matchElements(CollectionType type, Object collection, Object newer) {

@@ -17,6 +17,9 @@ import org.hibernate.event.spi.PersistEventListener;
 import org.hibernate.event.spi.PostInsertEvent;
 import org.hibernate.event.spi.PostInsertEventListener;
 import org.hibernate.integrator.spi.Integrator;
+import org.hibernate.event.spi.RefreshContext;
+import org.hibernate.event.spi.RefreshEvent;
+import org.hibernate.event.spi.RefreshEventListener;
 import org.hibernate.persister.entity.EntityPersister;
 import org.hibernate.service.spi.SessionFactoryServiceContributor;
 import org.hibernate.service.spi.SessionFactoryServiceRegistry;
@@ -47,6 +50,7 @@ public final class HibernateHooks implements Integrator, SessionFactoryServiceCo
         events.getEventListenerGroup(EventType.MERGE).prependListener(writes);
         events.getEventListenerGroup(EventType.PERSIST).prependListener(writes);
         events.getEventListenerGroup(EventType.POST_INSERT).prependListener(writes);
+        events.getEventListenerGroup(EventType.REFRESH).prependListener(new Refreshes());
         events.getEventListenerGroup(EventType.LOAD).prependListener((event, kind) -> {
             if (Scope.call() != null) {
                 OrmSession.of(event.getSession()).beforeFind(event.getEntityClassName(), event.getEntityId());
@@ -68,6 +72,21 @@ public final class HibernateHooks implements Integrator, SessionFactoryServiceCo
     @Override
     public void disintegrate(SessionFactoryImplementor factory, SessionFactoryServiceRegistry services) {
         // The listeners end with their factory.
+    }
+
+    /** By the time of its statement, a refresh has taken its entity out of the session. A check would then load a second one. */
+    private static final class Refreshes implements RefreshEventListener {
+        @Override
+        public void onRefresh(RefreshEvent event) {
+            if (Scope.call() != null) {
+                OrmSession.of(event.getSession()).beforeStatement();
+            }
+        }
+
+        @Override
+        public void onRefresh(RefreshEvent event, RefreshContext cascade) {
+            onRefresh(event);
+        }
     }
 
     private static final class Writes implements MergeEventListener, PersistEventListener, PostInsertEventListener {

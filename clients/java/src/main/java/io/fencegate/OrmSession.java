@@ -95,6 +95,10 @@ final class OrmSession implements SessionEventListener {
 
     @Override
     public void jdbcPrepareStatementStart() {
+        beforeStatement();
+    }
+
+    void beforeStatement() {
         OlderEntities entities = olderEntities();
         if (entities != null && !isFlushing) {
             entities.beforeStatement();
@@ -129,6 +133,7 @@ final class OrmSession implements SessionEventListener {
             return;
         }
         try {
+            updater.passChangesOn();
             requireUnchanged();
             // Another try would add its changes to those of this one.
             if (checksOrigin || mayBeRepeated || older == null ? new OrmChanges(session).exist() : hasChangesOfNewEntities()) {
@@ -143,7 +148,6 @@ final class OrmSession implements SessionEventListener {
     }
 
     void requireUnchanged() {
-        updater.requireNoLostChange();
         detached.keySet().removeIf(session.getPersistenceContext()::isEntryFor);
         detached.forEach((entity, snapshot) -> {
             if (!snapshot.matches(entity)) {
@@ -169,6 +173,7 @@ final class OrmSession implements SessionEventListener {
     @Override
     public void flushStart() {
         olderEntities();
+        updater.passChangesOn();
         isFlushing = true;
         if (leftByCall != null && afterFlush == null) {
             afterFlush = leftByCall.stream().map(new OrmChanges(session)::hideSeemingChanges).toList();

@@ -4,6 +4,7 @@ import static io.fencegate.tests.Site.assertMisuse;
 import static io.fencegate.tests.Site.name;
 import static io.fencegate.tests.Site.takeOver;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertSame;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -12,6 +13,7 @@ import io.fencegate.FencedException;
 import io.fencegate.Fences;
 import jakarta.persistence.EntityManagerFactory;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -110,7 +112,7 @@ class OlderEntitiesIT {
     }
 
     @Test
-    void loopOverAnOlderCollectionGoesOnButItsChangeIsNeverSilent() {
+    void loopOverAnOlderCollectionGoesOn() {
         addNote("first");
         addNote("second");
         List<Note> notes = row().notes;
@@ -119,8 +121,52 @@ class OlderEntitiesIT {
             fences.transaction(name(order), () -> row().paid++);
         }
         assertEquals(List.of(2, 4), List.of(db.paid(order), row().notes.size()));
-        notes.clear();
+        Collections.reverse(notes);
         assertMisuse("from the entity again", () -> transaction.execute(status -> 0));
+    }
+
+    @Test
+    void changeOfAnOlderCollectionReachesTheNewerOne() {
+        db.direct.update("INSERT INTO tags VALUES (?, 'old')", order);
+        Set<String> tags = row().tags;
+        db.direct.update("INSERT INTO tags VALUES (?, 'other')", order);
+        fences.transaction(name(order), () -> {
+            row();
+            tags.remove("old");
+            tags.add("mine");
+        });
+        assertEquals(List.of("mine", "other"), db.direct.queryForList("SELECT tag FROM tags WHERE id = ? ORDER BY 1", String.class, order));
+    }
+
+    @Test
+    void refreshKeepsItsEntityInTheSession() {
+        addNote("first");
+        Note note = row().notes.get(0);
+        addNote("second");
+        fences.transaction(name(order), () -> {
+            session.refresh(note);
+            note.text.note = "changed";
+        });
+        assertEquals("changed", db.direct.queryForObject("SELECT note FROM notes WHERE id = ?", String.class, note.id));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {
+        "DELETE FROM seats WHERE id = :id; INSERT INTO seats VALUES (-:id, 'Bed', :id)",
+        "UPDATE seats SET trip_id = NULL WHERE id = :id; INSERT INTO seats VALUES (-:id, 'Bed', :id)",
+        "UPDATE seats SET dtype = 'Bed' WHERE id = :id"})
+    void newPartnerOfAOneToOneAndAnEmbeddedCollectionAreFresh(String change) {
+        db.direct.execute(Ticket.TABLES);
+        String rows = "INSERT INTO trips VALUES (:id); INSERT INTO seats VALUES (:id, 'Seat', :id); INSERT INTO marks VALUES (:id, 'a')";
+        db.direct.execute(rows.replace(":id", "" + order));
+        Ticket.Trip trip = session.find(Ticket.Trip.class, order);
+        Hibernate.initialize(trip.stamps.marks);
+        db.direct.execute((change + "; INSERT INTO marks VALUES (:id, 'b')").replace(":id", "" + order));
+        fences.transaction(name(order), () -> {
+            assertInstanceOf(Ticket.Bed.class, Hibernate.unproxy(session.find(Ticket.Trip.class, order).seat));
+            trip.stamps.marks.add("c");
+        });
+        assertEquals(List.of("a", "b", "c"), db.direct.queryForList("SELECT mark FROM marks WHERE id = ? ORDER BY 1", String.class, order));
     }
 
     @Test
@@ -136,7 +182,7 @@ class OlderEntitiesIT {
 
     @Test
     void versionFollowsTheRowUnlessTheEntityWasChanged() {
-        db.direct.execute(Ticket.TABLE);
+        db.direct.execute(Ticket.TABLES);
         db.direct.update("INSERT INTO tickets VALUES (?, 1, 1)", order);
         String raise = "UPDATE tickets SET price = price + 10, version = version + 1 WHERE id = " + order;
         Ticket ticket = session.find(Ticket.class, order);
@@ -181,7 +227,7 @@ class OlderEntitiesIT {
 
     @Test
     void findChecksOnlyItsEntityAndAQueryChecksAllInOneStatement() {
-        db.direct.execute(Ticket.TABLE);
+        db.direct.execute(Ticket.TABLES);
         db.direct.update("INSERT INTO tickets SELECT -100 * ? - n, 1, 1 FROM generate_series(0, 49) n", order);
         String range = "from Ticket where id between " + (-100 * order - 49) + " and " + -100 * order;
         List<Ticket> tickets = session.createQuery(range, Ticket.class).list();

@@ -195,7 +195,8 @@ class ShedLockIT {
     void renewedJobOutlivesItsFirstLease() {
         ShedLockTable table = ShedLockTable.in(Database.POSTGRES);
         table.sql.update("INSERT INTO reports VALUES (?, 0)", report);
-        var timer = new ScheduledThreadPoolExecutor(1);
+        var timer = new ScheduledThreadPoolExecutor(0);
+        timer.setRemoveOnCancelPolicy(true);
         LockProvider provider = new KeepAliveLockProvider(FencedJdbcLockProvider.of(table.pool, ShedLockTable::withDbTime), timer);
         try {
             assertMisuse("PT30S", () -> provider.lock(new LockConfiguration(Instant.now(), task, Duration.ofSeconds(29), Duration.ZERO)));
@@ -207,6 +208,9 @@ class ShedLockIT {
                     save(table, billed);
                 }
             });
+            timer.getQueue().clear();
+            run(provider, task, () -> { });
+            assertTrue(timer.getQueue().isEmpty(), "its thread would keep the JVM alive");
         } finally {
             timer.shutdownNow();
         }
