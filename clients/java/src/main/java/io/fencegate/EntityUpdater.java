@@ -2,7 +2,6 @@ package io.fencegate;
 
 import java.util.ArrayList;
 import java.util.Collection;
-import java.util.Collections;
 import java.util.IdentityHashMap;
 import java.util.List;
 import java.util.Map;
@@ -11,6 +10,8 @@ import java.util.function.BiPredicate;
 import java.util.stream.IntStream;
 import org.hibernate.Hibernate;
 import org.hibernate.LockMode;
+import org.hibernate.StaleObjectStateException;
+import org.hibernate.UnresolvableObjectException;
 import org.hibernate.bytecode.enhance.spi.LazyPropertyInitializer;
 import org.hibernate.collection.spi.PersistentCollection;
 import org.hibernate.engine.spi.CollectionEntry;
@@ -37,8 +38,8 @@ import org.hibernate.type.Type;
 final class EntityUpdater {
     private final SessionImplementor session;
     private final List<ReplacedCollection> replaced = new ArrayList<>();
-    /** The entities that the present update has detached. */
-    private final Set<Object> gone = Collections.newSetFromMap(new IdentityHashMap<>(1));
+    /** The entities that were detached because their rows are gone. */
+    private final Map<Object, EntitySnapshot> gone = new IdentityHashMap<>(1);
 
     EntityUpdater(SessionImplementor session) {
         this.session = session;
@@ -50,15 +51,16 @@ final class EntityUpdater {
 
     /** The copy is null if the row is gone. True if a row has changed. */
     boolean update(Map<Object, Object> copies, SessionImplementor reader) {
-        gone.clear();
+        List<Object> leaving = new ArrayList<>();
         copies.forEach((entity, copy) -> {
             // A row of another subclass needs a new entity. The flush of a changed one fails, as without the library.
             if ((copy == null || copy.getClass() != entity.getClass()) && new OrmChanges(session).of(entity).isEmpty()) {
-                gone.add(entity);
+                leaving.add(entity);
+                gone.put(entity, new EntitySnapshot(session.getPersistenceContext().getEntry(entity).getPersister(), entity));
             }
         });
-        gone.forEach(session::detach);
-        boolean hasChanged = !gone.isEmpty();
+        leaving.forEach(session::detach);
+        boolean hasChanged = !leaving.isEmpty();
         for (Map.Entry<Object, Object> pair : copies.entrySet()) {
             if (pair.getValue() != null && session.getPersistenceContext().isEntryFor(pair.getKey())) {
                 hasChanged |= update(pair.getKey(), pair.getValue(), reader);
@@ -67,8 +69,23 @@ final class EntityUpdater {
         return hasChanged;
     }
 
+    /** Runs before a flush. Hibernate would ignore the changes of what this class has taken out of the session. */
     void passChangesOn() {
         replaced.forEach(ReplacedCollection::passChangesOn);
+        gone.keySet().removeIf(session.getPersistenceContext()::isEntryFor);
+        for (Map.Entry<Object, EntitySnapshot> each : gone.entrySet()) {
+            Object entity = each.getKey();
+            if (!each.getValue().matches(entity)) {
+                throw new StaleObjectStateException(gone.remove(entity).persister().getEntityName(), idOf(entity));
+            }
+        }
+    }
+
+    /** Throws what a refresh would throw if the entity were still in the session. */
+    void requireRow(Object entity) {
+        if (isLoaded(entity) && gone.containsKey(Hibernate.unproxy(entity))) {
+            throw new UnresolvableObjectException(idOf(entity), gone.get(Hibernate.unproxy(entity)).persister().getEntityName());
+        }
     }
 
     private boolean update(Object entity, Object copy, SessionImplementor reader) {
@@ -190,7 +207,7 @@ final class EntityUpdater {
             // Its own comparison would take a one-to-one's new partner for the old one, because both refer to this entity.
             Type id = reference.getAssociatedEntityPersister(session.getFactory()).getIdentifierType();
             return id.isEqual(idOf(value), idOf(newer), session.getFactory())
-                && !(isLoaded(value) && gone.contains(Hibernate.unproxy(value)));
+                && !(isLoaded(value) && gone.containsKey(Hibernate.unproxy(value)));
         }
         return type.isAnyType()
             ? type.isEqual(value, newer, session.getFactory())

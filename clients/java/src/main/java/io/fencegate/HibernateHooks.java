@@ -79,7 +79,7 @@ public final class HibernateHooks implements Integrator, SessionFactoryServiceCo
         @Override
         public void onRefresh(RefreshEvent event) {
             if (Scope.call() != null) {
-                OrmSession.of(event.getSession()).beforeStatement();
+                OrmSession.of(event.getSession()).beforeRefresh(event.getObject());
             }
         }
 

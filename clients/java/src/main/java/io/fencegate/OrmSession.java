@@ -98,7 +98,12 @@ final class OrmSession implements SessionEventListener {
         beforeStatement();
     }
 
-    void beforeStatement() {
+    void beforeRefresh(Object entity) {
+        beforeStatement();
+        updater.requireRow(entity);
+    }
+
+    private void beforeStatement() {
         OlderEntities entities = olderEntities();
         if (entities != null && !isFlushing) {
             entities.beforeStatement();

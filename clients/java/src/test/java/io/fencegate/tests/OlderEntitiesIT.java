@@ -12,6 +12,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import io.fencegate.FencedException;
 import io.fencegate.Fences;
 import jakarta.persistence.EntityManagerFactory;
+import jakarta.persistence.EntityNotFoundException;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -178,6 +179,20 @@ class OlderEntitiesIT {
             assertNull(session.find(Note.class, number));
             assertEquals(0, row().notes.size());
         });
+    }
+
+    @Test
+    void changeAndRefreshOfADeletedRowFailAsUsual() {
+        addNote("first");
+        addNote("second");
+        Note first = note("first");
+        Note second = note("second");
+        db.direct.update("DELETE FROM notes WHERE purchase_id = ?", order);
+        assertThrows(EntityNotFoundException.class, () -> fences.with(name(order), () -> session.refresh(first)));
+        assertThrows(OptimisticLockingFailureException.class, () -> fences.transaction(name(order), () -> {
+            loads.get("query").get();
+            second.text.note = "changed";
+        }));
     }
 
     @Test
