@@ -5,6 +5,7 @@ import sys
 import time
 
 import django
+import redis
 import sqlalchemy as sa
 from django.db.transaction import atomic
 from sqlalchemy import orm
@@ -39,11 +40,12 @@ def with_sqlalchemy():
 
     driver = {"postgresql": "postgresql+psycopg", "mysql": "mysql+pymysql"}[os.environ["DATABASE_ENGINE"]]
     engine = sa.create_engine(f"{driver}://app:secret@127.0.0.1:{os.environ['DATABASE_PORT']}/{os.environ['DATABASE_NAME']}")
+    # Both sides have a lock client, because each module makes the collector's work longer.
+    locks = redis.Redis.from_url(os.environ["REDIS_URL"])
     if sys.argv[2] == "fenced":
         import fencegate.sqlalchemy
-        import redis
 
-        fencegate.Fences.of(redis.Redis.from_url(os.environ["REDIS_URL"]))
+        fencegate.Fences.of(locks)
         fencegate.sqlalchemy.attach(engine)
 
     def many():
