@@ -70,13 +70,7 @@ impl<'a> SessionWait<'a> {
 
     /// Waits for at most `pause`. False if the wait is over.
     pub async fn goes_on(&mut self, listeners: &Listeners, pause: Duration) -> bool {
-        if self.awaited().next().is_none() {
-            self.follow_holders(listeners);
-        }
-        if self.awaited().next().is_none() {
-            self.close_at_rest();
-        }
-        let Some(session) = self.awaited().next().filter(|_| Instant::now() < self.until) else {
+        let Some(session) = self.next(listeners).filter(|_| Instant::now() < self.until) else {
             return false;
         };
         // The end is noticed at once, so that a job's next connection finds the port closed and is not cut.
@@ -84,23 +78,44 @@ impl<'a> SessionWait<'a> {
         true
     }
 
-    /// Takes up the later sessions of the present holders. A holder without any has left for good.
-    fn follow_holders(&mut self, listeners: &Listeners) {
+    /// A session to wait for. Each step looks only once: a session that ends between two looks would hide its
+    /// holder's next one.
+    fn next(&mut self, listeners: &Listeners) -> Option<Arc<SessionState>> {
+        let found = self.awaited().next().cloned();
+        found.or_else(|| self.follow_holders(listeners)).or_else(|| {
+            self.close_at_rest();
+            self.awaited().next().cloned()
+        })
+    }
+
+    /// Takes up the later sessions of the present holders, and returns one to wait for. A holder without any has left
+    /// for good.
+    fn follow_holders(&mut self, listeners: &Listeners) -> Option<Arc<SessionState>> {
         if !self.follows_holders {
-            return;
+            return None;
         }
         // A Redis connection may have used its first resource since.
         self.holders
             .extend(self.sessions.iter().flat_map(Awaited::holder));
         let holders = std::mem::take(&mut self.holders);
         self.sessions.retain(|awaited| awaited.token.is_none());
-        for awaited in listeners.sessions().into_iter().map(Awaited::of) {
+        let (keeper, mut found) = (self.current_keeper.get(), None);
+        for session in listeners.sessions() {
+            let Some(holding) = session.holding() else {
+                continue;
+            };
+            let token = Some(holding.token);
+            let awaited = Awaited { session, token };
             if awaited.holder().any(|key| holders.contains(&key)) {
+                if found.is_none() && !holding.is_stale(&keeper) {
+                    found = Some(Arc::clone(&awaited.session));
+                }
                 self.holders.extend(awaited.holder());
                 self.sessions.push(awaited);
             }
         }
         self.follows_holders = !self.holders.is_empty();
+        found
     }
 
     /// From now on the sessions end between two transactions, except those of holders.

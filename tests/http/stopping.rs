@@ -199,9 +199,11 @@ fn a_stop_waits_for_a_holder_whose_uploads_overlap_but_not_for_a_new_holder() {
     let mut upload = begin("/orders/0", 5, "nightly");
     gate.signal(libc::SIGTERM);
     gate.wait_for_log("the stop waits for a session");
-    // More than the rounds in which a stop waits for any requests.
-    for n in 1..=8 {
-        std::thread::sleep(Duration::from_millis(400));
+    // The slow ones outlast the rounds in which a stop waits for any requests. Some quick ones end while it looks.
+    for n in 1..=1000 {
+        if n <= 8 {
+            std::thread::sleep(Duration::from_millis(400));
+        }
         let next = begin(&format!("/orders/{n}"), 5, "nightly");
         std::mem::replace(&mut upload, next).send("a").reply().is_ok();
     }
@@ -210,5 +212,5 @@ fn a_stop_waits_for_a_holder_whose_uploads_overlap_but_not_for_a_new_holder() {
     gate.wait_for_log("goes on serving");
     other.send("a").reply().is_ok();
     assert!(gate.wait().success());
-    assert_eq!(stub.tokens().len(), 10);
+    assert_eq!(stub.tokens().len(), 1002);
 }
