@@ -204,11 +204,12 @@ fn an_interrupted_demo_ends_its_stopped_worker_and_removes_its_files() {
     let mut run = Run::start(&["--without-gate"]);
     let mut stdout = run.stdout();
     read_until(&mut stdout, "is stopped");
-    assert!(
-        processes_left(run.folder.path()).len() >= 3,
-        "the demo, the store and a worker"
-    );
+    // On a busy machine, the search for the processes can take longer than the act.
+    run.signal(libc::SIGSTOP);
+    let processes = processes_left(run.folder.path());
     run.signal(libc::SIGINT);
+    run.signal(libc::SIGCONT);
+    assert!(processes.len() >= 3, "the demo, the store and a worker");
     let (status, said, folder) = run.end();
     assert_eq!(status.code(), Some(1), "{said}");
     assert!(said.contains("interrupted"), "{said}");

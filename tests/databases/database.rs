@@ -170,6 +170,15 @@ impl Database {
         lock
     }
 
+    /// [`BLOCKED`] in a form that PostgreSQL goes on with after a request to cancel it.
+    pub fn uncancellable(&self) -> String {
+        let again =
+            |sql: &str| format!("LOOP BEGIN {sql}; EXIT; EXCEPTION WHEN query_canceled THEN END; END LOOP");
+        // PostgreSQL signals the process and then its group. The second signal can hit the inner handler.
+        let caught = format!("DO $$ BEGIN {}; END $$", again(&again(BLOCKED)));
+        self.pick(&caught[..], BLOCKED).to_owned()
+    }
+
     pub fn wait_until_blocked(&self) {
         self.wait_for_sessions(self.pick("wait_event_type = 'Lock'", "state = 'Updating'"), "1");
     }

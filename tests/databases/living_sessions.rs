@@ -2,7 +2,7 @@
 //! happens to the gates or to etcd, that login must hear of a statement that has outlasted `settle_after`.
 
 use crate::databases::client::Client;
-use crate::databases::database::{BLOCKED, Database};
+use crate::databases::database::Database;
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{Gate, Setup, ask, wait_until, waiting};
@@ -114,7 +114,8 @@ impl Scene<'_> {
     fn lose_answer(&self, gate: &Gate) -> Client {
         let mut old = self.db.holder(gate, 33);
         let lock = self.db.lock_latch();
-        old.send(self.db.pick(UNCANCELLED, BLOCKED));
+        // The gate sends PostgreSQL a request to cancel, which can get lost as well.
+        old.send(&self.db.uncancellable());
         self.db.wait_until_blocked();
         wait_until("the session's record", || self.count("session:") == 1);
         self.to_etcd.set(Mode::Cut);
@@ -139,7 +140,4 @@ impl Scene<'_> {
     }
 }
 
-/// The gate sends PostgreSQL a request to cancel, which can get lost as well.
-const UNCANCELLED: &str = "DO $$ BEGIN LOOP BEGIN UPDATE latch SET n = n + 1; EXIT; \
-    EXCEPTION WHEN query_canceled THEN NULL; END; END LOOP; END $$";
 const PREFIX: &str = "/living/";

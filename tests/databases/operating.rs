@@ -99,11 +99,7 @@ fn running_statement_that_was_only_observed_is_stopped_for_a_new_holder(db: &Dat
 fn reload_warns_of_a_refused_statement_that_runs_on(db: &Database) {
     let mut gate = db.setup("mode: observe").start(db.port);
     let (mut tokenless, lock) = (db.login(gate.port).open(), db.lock_latch());
-    // PostgreSQL signals the process and then its group. The second signal can hit the inner handler.
-    let again =
-        |sql: &str| format!("LOOP BEGIN {sql}; EXIT; EXCEPTION WHEN query_canceled THEN END; END LOOP");
-    let stubborn = format!("DO $$ BEGIN {}; END $$", again(&again(BLOCKED)));
-    tokenless.send(db.pick(&stubborn[..], BLOCKED));
+    tokenless.send(&db.uncancellable());
     db.wait_until_blocked();
     gate.setup = db.setup("");
     gate.reload();

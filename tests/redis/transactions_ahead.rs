@@ -63,6 +63,9 @@ fn a_refused_order_leaves_its_neighbours_their_replies() {
 fn no_write_is_unfenced_if_the_server_begins_to_refuse_multi() {
     let (server, gate) = start_with(setup(ORDERS));
     gate.raise("orders/taken", 9);
+    // The first write to a resource may miss the quick path. Then it isn't sent, also if its `EXEC` comes with it.
+    let first = run(&mut Client::of(gate.port), "MULTI; FENCE 5; DEL orders:1; EXEC");
+    says(&first, &["[+OK :0]"]);
     let not_sent = "-ERR the server has refused MULTI";
     for (commands, last, value) in [
         // Redis itself runs such a command too. Its token was compared.
