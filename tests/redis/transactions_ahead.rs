@@ -63,7 +63,7 @@ fn a_refused_order_leaves_its_neighbours_their_replies() {
 fn no_write_is_unfenced_if_the_server_begins_to_refuse_multi() {
     let (server, gate) = start_with(setup(ORDERS));
     gate.raise("orders/taken", 9);
-    // The first write to a resource may miss the quick path. Then it isn't sent, also if its `EXEC` comes with it.
+    // The first write to a resource has two possible replies. The next test has that case.
     let first = run(&mut Client::of(gate.port), "MULTI; FENCE 5; DEL orders:1; EXEC");
     says(&first, &["[+OK :0]"]);
     let not_sent = "-ERR the server has refused MULTI";
@@ -84,6 +84,22 @@ fn no_write_is_unfenced_if_the_server_begins_to_refuse_multi() {
         let again = run(client, "MULTI; FENCE 5; INCR orders:1; EXEC");
         says(&again, &["-NOPERM", "-FENCED missing token"]);
     }
+}
+
+/// Just after a resource's first raise, a write may get no flight at once. Then the gate doesn't send it.
+#[test]
+fn the_reply_to_a_first_write_behind_a_refused_multi_says_whether_it_has_run() {
+    let (server, gate) = start_with(setup(ORDERS));
+    let client = &mut after_a_transaction(&server, gate.port);
+    assert_eq!(server.client().ask("ACL SETUSER app -multi"), "+OK");
+    let replies = run(client, "MULTI; FENCE 5; INCR orders:1; EXEC");
+    let reply = match &server.client().ask("GET orders:1")[..] {
+        "nil" => "+QUEUED; -ERR the server has refused MULTI",
+        _ => "+QUEUED; :1; -ERR EXEC without MULTI",
+    };
+    says(&replies, &["-NOPERM", reply]);
+    let older = run(&mut Client::of(gate.port), "MULTI; FENCE 4; INCR orders:1; EXEC");
+    says(&older, &["stale token 4 < 5"]);
 }
 
 #[test]
