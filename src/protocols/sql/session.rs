@@ -361,6 +361,8 @@ impl<'k, D: Dialect> Session<'k, D> {
             return Ok(());
         };
         self.was_at_rest = false;
+        // A stop can begin as soon as the server has the statement.
+        self.holder.tracked.set_at_rest(false);
         if !self.outbox.is_empty() && self.holder.may_lack_proof() {
             self.sent_at = flight.is_fenced_write().then(Instant::now);
         }

@@ -224,6 +224,8 @@ impl<'a, 'k> Session<'a, 'k> {
         if let Some(flight) = &mut self.flight
             && !self.outbox.is_empty()
         {
+            // A stop can begin as soon as the backend has these bytes.
+            self.subject.tracked.set_at_rest(false);
             match self.outbox.carry(&mut self.conn, flight, self.client.as_ref()) {
                 Sent::All | Sent::Part => moved = true,
                 Sent::Blocked => {}
