@@ -176,10 +176,11 @@ impl Scene {
                 "zk.create('/locks/{name}/owner', ephemeral={is_ephemeral})"
             ));
             assert_eq!(holder.finish(), 0);
-            let (code, printed) = run(self.hold(name).arg("--try"));
-            assert!(code == 75 && printed.contains("/owner"), "{printed}");
             self.gate.write(name, number + 1).is(503, "store-unavailable");
             assert_eq!(self.gate.mark(name), Some(number));
+            // This comes last. It deletes its two nodes one by one, and the second alone looks like a newer holder.
+            let (code, printed) = run(self.hold(name).arg("--try"));
+            assert!(code == 75 && printed.contains("/owner"), "{printed}");
             self.kazoo.ask(&format!("zk.delete('/locks/{name}/owner')"));
             wait_until(name, || self.gate.mark(name) == Some(number + 1));
         }
