@@ -27,12 +27,16 @@ listeners:
         match: { path: "/_node/{*rest}" }
         action: deny
 
-      # Login and logout change no database, so they pass without a token.
+      # Login and logout change no database, so they need no fence.
       - name: session
         match: { path: "/_session", methods: [POST, DELETE] }
-        resource: "session"
-        token: { header: Fencing-Token }
-        missing: pass
+        action: pass
+
+      # A feed can go on for ever, so no holder must wait for it. A holder that writes back what it reads there must first
+      # shut out older ones, as `hold --claim` does.
+      - name: feed
+        match: { path: "/{database}/_changes", methods: [POST] }
+        action: pass
 
       # A query is a POST, so fencegate counts it as a write. It passes without a token. With a token it waits for older
       # writes, so that a new holder reads final data.

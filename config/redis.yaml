@@ -48,13 +48,10 @@ listeners:
           - { resource: "shard/{n}", token: { connection: true, pattern: 'shard-(\d+)' } }
           - { resource: "cluster", token: { connection: true, pattern: 'leader-(\d+)' } }
 
-      # Every client may write to the cache, with any token or none. fencegate only counts.
+      # Every client may send these commands to the cache, with any token or none.
       - name: cache
-        match: { keys: "cache:*" }
-        resource: "cache"
-        token: { connection: true }
-        mode: observe
-        missing: pass
+        match: { keys: "cache:*", commands: [SET, SETEX, MSET, EXPIRE, DEL, UNLINK] }
+        action: pass
 
       # These commands change the keys or the functions of all holders, but name no key. A resource of their own would
       # not protect the orders: its mark doesn't rise when an order gets a new holder. Send them to the server directly.

@@ -59,5 +59,5 @@ listeners:
         token: { connection: true }
 
       # When it connects, Redisson reads the keys test1 and test2 with a script, to find out whether the server is a cluster.
-      - { name: probe-1, match: { keys: test1, commands: [EVAL] }, resource: probe, token: { connection: true }, mode: observe, missing: pass }
-      - { name: probe-2, match: { keys: test2, commands: [EVAL] }, resource: probe, token: { connection: true }, mode: observe, missing: pass }
+      - { name: probe-1, match: { keys: test1, commands: [EVAL] }, action: pass }
+      - { name: probe-2, match: { keys: test2, commands: [EVAL] }, action: pass }

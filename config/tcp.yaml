@@ -19,10 +19,10 @@ listeners:
     upstream:
       url: "${BACKEND_URL:-tcp://127.0.0.1:7000}"     # or unix:/run/backend.sock
       # How long the bytes of a session may still take effect after its connection was lost. When fencegate ends a
-      # session, it also waits this long for the backend to close its side. Set more than the backend's longest pause.
+      # session, it also waits this long for the store to close its side. Set more than the store's longest pause.
       settle_after: 30s
-      #tls: { ca_file: /etc/fencegate/backend-ca.pem }   # TLS to the backend. Not together with proxy_protocol
-      proxy_protocol: v2                # sends the client's address to the backend. The default is none
+      #tls: { ca_file: /etc/fencegate/backend-ca.pem }   # TLS to the store. Not together with proxy_protocol
+      proxy_protocol: v2                # sends the client's address to the store. The default is none
       # connect_timeout: 2s
       # max_connections: 1024
     # Without idle_timeout, a session may be idle forever.
@@ -45,8 +45,8 @@ listeners:
     rules:
       - { name: by-preface, resource: { preface: true }, token: { preface: true } }
 
-  # The whole backend is one resource. Clients without a FENCE line pass until the first client sends one.
-  # It is another backend than above. Otherwise a stale holder of orders/1 could write through this listener.
+  # The whole store is one resource. Clients without a FENCE line pass until the first client sends one.
+  # It is another store than above. Otherwise a stale holder of orders/1 could write through this listener.
   - name: one-resource
     protocol: tcp
     bind: "127.0.0.1:7003"

@@ -100,6 +100,7 @@ pub(crate) enum Proof {
 #[serde(remote = "Fencing", rename_all = "kebab-case")]
 enum FencingWord {
     Ok,
+    Exempt,
     Unmatched,
     Observed,
     Unread,

@@ -92,7 +92,7 @@ fn report(reader: &mut Reader, (first_at, first): &Origin, (at, second): &Origin
     }
     if first.fold_case != second.fold_case {
         let message = format!(
-            "{both}, but only one rule has fold_case: one name of the backend could then have two fences"
+            "{both}, but only one rule has fold_case: one name of the store could then have two fences"
         );
         reader.warn(*at, message);
     }

@@ -253,11 +253,11 @@ impl ListenerKeys {
         let ip = self.bind.ip();
         let is_local = ["localhost", "127.0.0.1", "::1"].contains(&&*host.to_ascii_lowercase());
         if host.parse() == Ok(ip) {
-            reader.problem(at, format!("{path}: the backend is the listener's own address"));
+            reader.problem(at, format!("{path}: the store is the listener's own address"));
         } else if is_local && (ip.is_unspecified() || ip == Ipv4Addr::LOCALHOST) {
             let message = format!(
-                "{path}: the backend and the listener are both at localhost:{}, so the gate may reach itself, or a client the \
-                 backend; give one of them another port",
+                "{path}: the store and the listener are both at localhost:{}, so the gate may reach itself, or a client the \
+                 store; give one of them another port",
                 self.bind.port()
             );
             reader.warn(at, message);
@@ -283,7 +283,7 @@ pub fn settle_after(
             ", its default"
         };
         let message = format!(
-            "{} is less than response_timeout ({settle_after:?} < {response_timeout:?}{by_default}): it must cover the longest time that the backend works on one request; if that is never so long, lower response_timeout too",
+            "{} is less than response_timeout ({settle_after:?} < {response_timeout:?}{by_default}): it must cover the longest time that the store works on one request; if that is never so long, lower response_timeout too",
             places.path("settle_after"),
         );
         reader.warn(places.value("settle_after"), message);

@@ -10,6 +10,7 @@
 
 mod access;
 mod across;
+mod action;
 mod added;
 mod client;
 mod common;
@@ -61,6 +62,7 @@ use std::time::Duration;
 
 use serde_json::Value as Json;
 
+pub(crate) use self::action::{ActionOrPass, warn_of_hidden};
 pub(crate) use self::client::{Client, Comparison};
 pub(crate) use self::common::Common;
 pub(crate) use self::cover::Cover;

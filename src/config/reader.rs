@@ -146,6 +146,8 @@ pub struct Reader {
     pub(super) url_tls: UrlTls,
     /// `upstream.password_file` of the listener that is being read.
     pub(super) own_password: Option<super::OwnPassword>,
+    /// The latest key `action` was `pass`.
+    pub(super) last_rule_passes: bool,
     /// Who may use the listener that is being read.
     pub(super) access: Access,
     /// The configuration's file.

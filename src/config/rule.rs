@@ -26,7 +26,7 @@ section! {
         name: Name => "orders",
         /// The clients that may send tokens. If you set both cidr and client_cert, a client must match both.
         /// If left out, all clients may. With upstream.credentials, the rule refuses all requests of other
-        /// clients, also those without a token.
+        /// clients, also those without a token. So does a rule with action: pass.
         allow: Optional<AllowKeys>,
         /// What happens to a write without a token. deny refuses it. pass lets it through. pass_until_fenced
         /// lets it through until the first token was seen for the resource.
@@ -286,7 +286,7 @@ pub fn fences_of<R, T, F: Section>(
     one: impl FnOnce(Places, R, T) -> F,
 ) -> Option<Vec<F>> {
     if action == Action::Deny {
-        check_denial(reader, places);
+        refuse_keys_of_fences(reader, places, "deny");
         return Some(Vec::new());
     }
     match (resource, token, several) {
@@ -312,8 +312,8 @@ pub fn fences_of<R, T, F: Section>(
     }
 }
 
-/// Reports keys that have no effect in a rule with `action: deny`.
-fn check_denial(reader: &mut Reader, places: &Places) {
+/// Reports keys that have no effect in a rule with this `action`, which has no fence.
+pub(super) fn refuse_keys_of_fences(reader: &mut Reader, places: &Places, action: &str) {
     let useless = [
         "resource",
         "token",
@@ -325,7 +325,8 @@ fn check_denial(reader: &mut Reader, places: &Places) {
         "forget_after",
     ];
     if let Some(key) = places.first_of(&useless) {
-        reader.problem_at_key(places, key, "has no effect with action: deny; leave it out");
+        let message = format!("has no effect with action: {action}; leave it out");
+        reader.problem_at_key(places, key, &message);
     }
 }
 

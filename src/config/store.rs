@@ -319,7 +319,7 @@ fn prefix(text: &str) -> Result<String, String> {
     // Keys below `mark/` or `audit/` of another prefix would be read as that store's marks.
     if text.split('/').any(|part| matches!(part, "mark" | "audit")) {
         return Err(format!(
-            "{text:?} has a part named mark or audit; below these, another store with a shorter prefix keeps its marks and its audit trail"
+            "{text:?} has a part named mark or audit; below these, another gate with a shorter prefix keeps its marks and its audit trail"
         ));
     }
     sound.then(|| text.to_owned()).ok_or_else(|| {

@@ -124,7 +124,7 @@ fn warning_about_new_store(whole: &Path) -> Option<String> {
     let listed: Vec<String> = old.iter().map(|folder| quoted(folder)).collect();
     (!old.is_empty()).then(|| {
         format!(
-            "a gate starts in {} with an empty store, but there are marks in {}. If they are this gate's, old tokens would be \
+            "a gate starts in {} without marks, but there are marks in {}. If they are this gate's, old tokens would be \
              accepted, so stop the gate and run: {}",
             quoted(whole),
             listed.join(" and "),
@@ -173,7 +173,7 @@ fn decide(
         (true, true) => Ok((at_home, None)),
         (true, false) => {
             let warning = format!(
-                "there are no marks in {shown}, so a gate starts there with an empty store. If fencegate 0.1.0 has run with this \
+                "there are no marks in {shown}, so a gate starts there without marks. If fencegate 0.1.0 has run with this \
                  path, its marks are in a folder named {name} below the folder in which it was started, and without them old \
                  tokens are accepted. Then start from that folder. Only the first start gives this warning. To find the folder, \
                  run: find / -path {} 2>/dev/null",

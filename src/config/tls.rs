@@ -157,7 +157,7 @@ pub(super) fn towards(
                 "https:// or tcp://"
             };
             let message = format!(
-                "is for a backend with {secure}, and {} has another scheme",
+                "is for a store with {secure}, and {} has another scheme",
                 above.path("url")
             );
             reader.problem_at_key(above, "tls", &message);

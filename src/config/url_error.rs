@@ -12,15 +12,15 @@ pub(super) enum UpstreamError {
         "this is not a Unix socket: its path must be absolute and have at most {SOCKET_PATH_MAX} bytes; {right}"
     )]
     SocketPath { right: Spelling },
-    #[error("the backend's URL can't have a user or a password; {right}")]
+    #[error("the store's URL can't have a user or a password; {right}")]
     Login { right: Spelling },
     #[error(
-        "the backend's URL has a path or a query, but fencegate does not change the paths of requests; {right}"
+        "the store's URL has a path or a query, but fencegate does not change the paths of requests; {right}"
     )]
     Path { right: Spelling },
-    #[error("this is not the URL of a backend; {right}")]
+    #[error("this is not the URL of a store; {right}")]
     WrongHost { right: Spelling },
-    #[error("the backend's URL must start with a known scheme; {right}")]
+    #[error("the store's URL must start with a known scheme; {right}")]
     UnknownScheme { right: Spelling },
     #[error("the URL's scheme is for another protocol; give the listener protocol: {other}, or {right}")]
     OtherProtocol { other: &'static str, right: Spelling },
@@ -28,12 +28,12 @@ pub(super) enum UpstreamError {
         "the URL names several hosts or a cluster; give each node a listener of its own, or name Sentinels as {SENTINELS}"
     )]
     Cluster,
-    #[error("the backend's URL can't have a fragment; remove the # and what follows it")]
+    #[error("the store's URL can't have a fragment; remove the # and what follows it")]
     Fragment,
     #[error("after the hosts, only the name of a database can stand; {right}/DATABASE")]
     PathAfterHosts { right: Spelling },
     #[error(
-        "the backend's URL names a database, but each client chooses its own; remove the path here, and keep it \
+        "the store's URL names a database, but each client chooses its own; remove the path here, and keep it \
             in the URL with which the application reaches the gate"
     )]
     Database,
@@ -48,7 +48,7 @@ pub(super) enum UpstreamError {
     #[error("the option sslpassword can't be used; give fencegate a key without a passphrase")]
     Passphrase,
     /// `keys` are those of the gate's own login.
-    #[error("the backend's URL can't have a user or a password{}; clients log in with their own. For the gate's login, use the keys {keys}",
+    #[error("the store's URL can't have a user or a password{}; clients log in with their own. For the gate's login, use the keys {keys}",
  if *is_option { ", also not as an option" } else { "" })]
     ClientLogin { is_option: bool, keys: &'static str },
     #[error("the option {name:?} can't be used as it is written; {cure}")]

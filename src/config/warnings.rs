@@ -134,4 +134,4 @@ pub(crate) fn warning_about_resource<'c>(
 
 /// How many of the rules that share requests with a later rule are asked together. The bound keeps the time linear
 /// in the number of rules.
-const EARLIER_RULES_MAX: usize = 64;
+pub(super) const EARLIER_RULES_MAX: usize = 64;

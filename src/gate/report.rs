@@ -5,7 +5,7 @@ use crate::config::Url;
 use crate::decide::fence::Step;
 use crate::decide::proof::{Finding, NoProof};
 use crate::decide::rules::verdict::{Claims, Fault, Merged, Verdict};
-use crate::decide::rules::{Action, Miss, Mode, Rules, Scope};
+use crate::decide::rules::{Miss, Mode, Rules, Scope};
 use crate::marks::keeper::{Awaited, Keeper};
 use crate::report::{PerTransaction, Proof, Report, Resource, Wait, server_id};
 use crate::wire::report::Fencing;
@@ -22,6 +22,8 @@ pub(crate) fn fencing(claims: &Claims) -> Fencing {
         Fencing::Observed
     } else if claims.is_uncompared() {
         Fencing::Unread
+    } else if claims.is_exempt() {
+        Fencing::Exempt
     } else {
         Fencing::Ok
     }
@@ -88,9 +90,7 @@ impl<P: Protocol> Gate<P> {
                 .zip(miss.why)
                 .map(|(rule, why)| format!("The nearest rule, {rule}, {why}")),
             resources: claims.enforced().map(resource).collect(),
-            has_fences: rules
-                .terms()
-                .any(|rule| (rule.action, rule.mode) == (Action::Fence, Mode::Enforce)),
+            has_fences: rules.has_fences(),
             is_standby: !keeper.is_owner(),
             servers: servers.filter_map(id).collect(),
             knows_s3: false,
@@ -120,6 +120,7 @@ fn wait(claims: &Claims, keeper: &Keeper) -> Option<Wait> {
             Some((Awaited::Session, _)) => Wait::OldSession,
             Some((Awaited::EarlierRun, _)) => Wait::EarlierRun,
             Some((Awaited::Gates, _)) => Wait::OtherGates,
+            Some((Awaited::AbandonedWrite, _)) => Wait::OlderWrites,
             None if matches!(step, Step::Draining) => Wait::OlderWrites,
             None => Wait::Marks,
         })

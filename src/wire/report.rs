@@ -16,6 +16,8 @@
 pub(crate) enum Fencing {
     /// It would, or the request is no write.
     Ok,
+    /// Its rule has `action: pass`, so it needs none. It shows nothing about other requests.
+    Exempt,
     Unmatched,
     Observed,
     /// The rule looks for the token in another place, and lets writes without one pass.
@@ -26,6 +28,7 @@ impl Fencing {
     pub(crate) fn word(self) -> &'static str {
         match self {
             Fencing::Ok => "ok",
+            Fencing::Exempt => "exempt",
             Fencing::Unmatched => "unmatched",
             Fencing::Observed => "observed",
             Fencing::Unread => "unread",
@@ -35,6 +38,7 @@ impl Fencing {
     pub(crate) fn named(word: &[u8]) -> Option<Fencing> {
         let all = [
             Fencing::Ok,
+            Fencing::Exempt,
             Fencing::Unmatched,
             Fencing::Observed,
             Fencing::Unread,
@@ -45,7 +49,7 @@ impl Fencing {
     /// Why the write passes without a fence, and the cure.
     pub(crate) fn gap(self) -> Option<&'static str> {
         match self {
-            Fencing::Ok => None,
+            Fencing::Ok | Fencing::Exempt => None,
             Fencing::Unmatched => Some("no rule matches it; correct the rule's match, or add a rule"),
             Fencing::Observed => Some("its rule has mode: observe; remove that key"),
             Fencing::Unread => {

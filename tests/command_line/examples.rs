@@ -150,7 +150,8 @@ fn a_document_store_is_fenced_by_database() {
             ("PUT /orders | Fencing-Token: 7", "database database/orders=7"),
             ("POST /orders/_find", "query database/orders=none"),
             ("POST /orders/_find | Fencing-Token: 7", "query database/orders=7"),
-            ("POST /_session", "session session=none"),
+            ("POST /_session | Fencing-Token: 7", "session passes"),
+            ("POST /orders/_changes?feed=continuous", "feed passes"),
             ("PUT /_replicator/x | Fencing-Token: 7", "replicator not-allowed"),
             ("POST /_replicate | Fencing-Token: 7", "- unmatched-write"),
             ("GET /orders/1", "document passes"),
@@ -234,7 +235,7 @@ fn redis_fences_orders_by_their_id_and_denies_scripts_that_declare_no_key() {
     for (command, key, verdict) in [
         ("set", "orders:7:items", "orders/7=34"),
         ("set", "shard:2:x", "shard/2=7 cluster=3"),
-        ("set", "cache:x", "cache=34"),
+        ("set", "cache:x", ""),
         ("set", "other", "unmatched-write"),
         ("flushall", "", "not-allowed"),
         ("function load", "", "not-allowed"),

@@ -21,6 +21,7 @@ pub mod merges;
 mod new_settings;
 mod one_reading;
 mod open_sessions;
+mod passing;
 mod policy;
 mod probe;
 mod random_holders;

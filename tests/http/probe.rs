@@ -13,7 +13,7 @@ use crate::harness::redis::{Client, RULES, Server, setup};
 /// Asserts that one line of the log has the warning and all these words.
 #[track_caller]
 fn assert_warned(gate: &Gate, words: &[&str]) {
-    const WARNING: &str = "the backend can't be used as it is configured";
+    const WARNING: &str = "the store can't be used as it is configured";
     gate.wait_for_log(WARNING);
     let log = gate.log();
     let line = log.lines().find(|line| line.contains(WARNING)).unwrap();
@@ -25,7 +25,7 @@ fn assert_warned(gate: &Gate, words: &[&str]) {
 /// Asserts that the check has found the backend and no problem.
 #[track_caller]
 fn assert_found(gate: &Gate) {
-    gate.wait_for_log("the backend is reachable");
+    gate.wait_for_log("the store is reachable");
     assert!(!gate.log().contains("can't be used"), "{}", gate.log());
 }
 

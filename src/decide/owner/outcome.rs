@@ -38,7 +38,7 @@ pub enum Verdict {
     Done(Revision),
     /// Write the mark again, in a transaction that expects this revision.
     Again(Revision),
-    /// Stop: this instance doesn't own the store any more.
+    /// Stop: this instance doesn't own the marks any more.
     NotOwner,
     /// Stop: another program has changed the mark, so no mark is known to be safe.
     Foreign,

@@ -141,6 +141,12 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
     /// Whether `later` can never match, because this rule takes or refuses all of its requests.
     fn covers(&self, later: &Self) -> bool;
 
+    /// Whether the rule has `action: pass`. It then has [`Action::Fence`], but no fence.
+    #[doc(hidden)]
+    fn passes(&self) -> bool {
+        false
+    }
+
     /// False only if no request can match both rules.
     fn may_meet(&self, _other: &Self) -> bool {
         true
@@ -166,6 +172,12 @@ pub trait AnyRule: Deref<Target = RuleTerms> {
 pub trait Rules: Sized {
     /// What all protocols know of each rule, in order.
     fn terms(&self) -> impl Iterator<Item = &RuleTerms>;
+
+    /// Whether some rule compares tokens with the durable marks.
+    #[doc(hidden)]
+    fn has_fences(&self) -> bool {
+        self.terms().any(RuleTerms::enforces)
+    }
 
     /// Whether every request falls under a rule.
     fn take_all(&self) -> bool {

@@ -83,9 +83,9 @@ pub(super) fn compare<R: AnyRule>(after: (&[R], Policy), before: (&[R], Policy))
 pub(super) fn renamed_fences<R: AnyRule>(after: &[R], before: &[R]) -> Vec<Rename> {
     let [after, before] = sides(after, before);
     let renames = RefCell::new(Vec::new());
-    for (at, old) in before.rules().filter(|(_, old)| old.enforces()) {
+    for (at, old) in before.rules().filter(|(_, old)| enforces(*old)) {
         before.shares_with(at, &after, |new| {
-            if new.enforces() && new.naming() != old.naming() {
+            if enforces(new) && new.naming() != old.naming() {
                 renames.borrow_mut().extend(Rename::between(old, new));
             }
             // The search goes on through all rules.
@@ -104,11 +104,11 @@ fn sides<'r, R: AnyRule>(after: &'r [R], before: &'r [R]) -> [Side<'r, R>; 2] {
 /// Compares each rule of `before` that enforces with every rule of `after` that could get one of its requests.
 fn renaming<R: AnyRule>(after: &Side<'_, R>, before: &Side<'_, R>) -> Renaming {
     let mut found = Renaming::Same;
-    for (at, old) in before.rules().filter(|(_, old)| old.enforces()) {
-        if before.shares_with(at, after, |new| new.enforces() && new.naming() != old.naming()) {
+    for (at, old) in before.rules().filter(|(_, old)| enforces(*old)) {
+        if before.shares_with(at, after, |new| enforces(new) && new.naming() != old.naming()) {
             return Renaming::Renamed;
         }
-        if before.covers[at].is_none() || before.shares_with(at, after, |new| !new.enforces()) {
+        if before.covers[at].is_none() || before.shares_with(at, after, |new| !enforces(new)) {
             found = Renaming::Fewer;
         }
     }
@@ -118,7 +118,7 @@ fn renaming<R: AnyRule>(after: &Side<'_, R>, before: &Side<'_, R>) -> Renaming {
 /// False only if `before` refuses every write that `after` refuses, and fences the others under the same
 /// names.
 fn is_stricter<R: AnyRule>(after: (&Side<'_, R>, Policy), before: (&Side<'_, R>, Policy)) -> bool {
-    let mut enforcing = after.0.rules().filter(|(_, new)| new.mode == Mode::Enforce);
+    let mut enforcing = after.0.rules().filter(|(_, new)| may_refuse(*new));
     let enforces_more = enforcing.any(|(at, new)| {
         before.1 == Policy::Pass && after.0.covers[at].is_none()
             || after.0.shares_with(at, before.0, |old| !holds_like(old, new))
@@ -190,11 +190,23 @@ impl<'r, R: AnyRule> Side<'r, R> {
 /// Whether `old` holds a write at least as tightly as `new`, which enforces.
 fn holds_like<R: AnyRule>(old: &R, new: &R) -> bool {
     denies(old)
-        || old.enforces()
-            && new.enforces()
+        || old.passes() && new.passes() && new.allow == old.allow
+        || enforces(old)
+            && enforces(new)
             && old.naming() == new.naming()
             && old.missing.stricter(new.missing) == old.missing
             && (new.allow.is_none() || new.allow == old.allow)
+}
+
+fn may_refuse<R: AnyRule>(rule: &R) -> bool {
+    match rule.passes() {
+        true => rule.allow.is_some(),
+        false => rule.mode == Mode::Enforce,
+    }
+}
+
+fn enforces<R: AnyRule>(rule: &R) -> bool {
+    rule.enforces() && !rule.passes()
 }
 
 fn denies<R: AnyRule>(rule: &R) -> bool {

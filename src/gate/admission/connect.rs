@@ -74,11 +74,11 @@ pub(crate) fn no_connection(pool: &Pool, why: &NoConn, raised: bool) -> Refusal 
             } else {
                 Reason::Overloaded
             };
-            Refusal::new(reason, "max_connections to the backend are in use")
+            Refusal::new(reason, "max_connections to the store are in use")
         }
         NoConn::Unreachable(error) => {
             pool.note_unreachable(error);
-            let detail = format!("the gate can't connect to the backend: {error}");
+            let detail = format!("the gate can't connect to the store: {error}");
             Refusal::new(Reason::UpstreamUnreachable, detail)
         }
     }

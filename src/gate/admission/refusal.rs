@@ -113,7 +113,7 @@ impl Refusal {
                 "too many requests are already waiting (max_waiting)",
             ),
             Refused::Unstored => {
-                let detail = "the store can't save the token now; fencegate keeps trying";
+                let detail = "the gate can't save the token now; fencegate keeps trying";
                 Refusal::new(Reason::StoreUnavailable, detail).about(asks, 0)
             }
             Refused::NotOwner => Refusal::not_owner(keeper),
@@ -138,7 +138,7 @@ impl Refusal {
     #[must_use]
     pub fn late(waits_for_the_store: bool, asks: &[Ask<'_>]) -> Refusal {
         let (reason, detail) = match waits_for_the_store {
-            true => (Reason::StoreUnavailable, "the store has not saved the token yet"),
+            true => (Reason::StoreUnavailable, "the gate has not saved the token yet"),
             false => (
                 Reason::Draining,
                 "older writes have not settled yet; the raise continues in the background",
@@ -161,6 +161,9 @@ impl Refusal {
             Awaited::Session => ", and waits for the end of an old session at the store",
             Awaited::EarlierRun => ", and waits for the writes of a gate that has not stopped cleanly",
             Awaited::Gates => ", and waits for another gate",
+            Awaited::AbandonedWrite => {
+                ", and waits for a write whose client has left; `fencegate fences show` names it"
+            }
         };
         self.about(asks, index)
     }

@@ -38,7 +38,7 @@ pub enum NoConn {
     #[error("max_connections are open")]
     Full,
     /// It could not be connected.
-    #[error("the gate can't connect to the backend: {0}")]
+    #[error("the gate can't connect to the store: {0}")]
     Unreachable(#[from] io::Error),
 }
 
@@ -179,7 +179,7 @@ impl Pool {
         if let Some(left_out) = self.slots.unreachable.next() {
             let left_out = Some(left_out).filter(|lines| *lines > 0);
             let (listener, backend) = (&*self.listener, &self.upstream);
-            tracing::warn!(listener, %backend, %error, left_out, "the gate can't connect to the backend");
+            tracing::warn!(listener, %backend, %error, left_out, "the gate can't connect to the store");
         }
     }
 

@@ -51,7 +51,7 @@ impl Amiss {
     pub fn unreachable(error: io::Error, secured: bool) -> Amiss {
         let advice = match error.kind() {
             io::ErrorKind::ConnectionRefused => {
-                "; nothing listens there: start the backend, or correct upstream.url"
+                "; nothing listens there: start the store, or correct upstream.url"
             }
             io::ErrorKind::TimedOut if secured => {
                 "; is it a port for TLS? If so, correct upstream.url, or allow the connection in the firewall"
@@ -62,7 +62,7 @@ impl Amiss {
             io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof if secured => {
                 "; is it a port for TLS, and is its certificate signed by upstream.tls.ca_file and valid for upstream.tls.server_name?"
             }
-            _ => "; check upstream.url and the network path to the backend",
+            _ => "; check upstream.url and the network path to the store",
         };
         Amiss {
             problem: error.into(),

@@ -178,7 +178,7 @@ fn reset(socket: BorrowedFd<'_>) {
         paced!(
             warn,
             backend,
-            "the backend acknowledges nothing, so its connection is reset; check its host and the network"
+            "the store acknowledges nothing, so its connection is reset; check its host and the network"
         );
     }
 }

@@ -33,7 +33,9 @@ pub(in crate::hold) enum Cause {
     Unrepeated(Unrepeated),
     #[error("{NO_EVIDENCE}: more than {KEPT_MAX} writes at {way} have failed")]
     TooManyFailures { way: String },
-    #[error("{NO_EVIDENCE}: no request at {way} has gone through to the store; {ELSEWHERE}")]
+    #[error(
+        "{NO_EVIDENCE}: no request at {way} has gone through to the store, except any with action: pass; {ELSEWHERE}"
+    )]
     NoAnswer { way: String },
     /// It changes no exit code.
     #[error("its last request at {way} has failed: {why}")]
@@ -154,7 +156,7 @@ impl Rejection {
                 "{what} at {way} was not forwarded: its client left before hold could check it; let it wait for the answer"
             ),
             RejectionKind::Reset => format!(
-                "the gate reset the connection of {what} at {way}, as it does for a stale token or a failed backend; its log has the reason"
+                "the gate reset the connection of {what} at {way}, as it does for a stale token or a failed store; its log has the reason"
             ),
             RejectionKind::SessionFailed { why } => Warning::failed_session(what, why).to_string(),
             RejectionKind::SessionWaits => {

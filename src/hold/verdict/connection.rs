@@ -118,6 +118,7 @@ impl Connection {
             Event::Extended { what, effect } => self.extend(what, effect),
             Event::AnswerBegan => self.begin_answer(context),
             Event::PathExists => self.note_path(context),
+            Event::Exempt => self.waiting.front_mut()?.request.is_exempt = true,
             Event::Finished(outcome) => return self.finish(&outcome, context),
             Event::Unsent => self.drop_unsent(context),
             Event::RolledBack => {

@@ -47,6 +47,8 @@ pub(in crate::hold) enum Event {
     AnswerBegan,
     /// The answer to the oldest request shows that its path exists.
     PathExists,
+    /// The oldest request has a rule with `action: pass`.
+    Exempt,
     /// The oldest request has ended.
     Finished(Outcome),
     /// `hold` resets the connection, and has not forwarded the client's last bytes.

@@ -12,6 +12,8 @@ pub(in crate::hold) struct Request {
     pub(in crate::hold) is_write: bool,
     pub(in crate::hold) effect: Effect,
     pub(in crate::hold) target: Option<Target>,
+    /// The gate has said that it needs no fence. So its success is no evidence, and repeats only itself.
+    pub(in crate::hold) is_exempt: bool,
 }
 
 /// A request that waits for its answer.
@@ -57,6 +59,7 @@ impl Request {
             is_write,
             effect: Effect::None,
             target: None,
+            is_exempt: false,
         }
     }
 

@@ -70,7 +70,7 @@ impl Transaction {
         if effect != Effect::None {
             self.failed_prelude = None;
             evidence.note_alive(self.node);
-            evidence.has_reached_store |= effect != Effect::Prelude;
+            evidence.has_reached_store |= effect != Effect::Prelude && !sent.request.is_exempt;
         }
     }
 
@@ -224,7 +224,7 @@ impl Transaction {
             fingerprint: Fingerprint::of((fingerprint, &self.database)),
             target: self.database.as_ref().or(request.target.as_ref()).cloned(),
             is_new_folder: matches!(request.effect, Effect::NewFolder(_)),
-            is_certain: !matches!(request.effect, Effect::Unknown(_)),
+            is_certain: !matches!(request.effect, Effect::Unknown(_)) && !request.is_exempt,
             sent_at: *at,
         }
     }

@@ -63,12 +63,13 @@ pub(super) struct LostSession {
     pub(super) has_settled: bool,
 }
 
-/// What a change of a mark can wait for, besides answers and this gate's store.
+/// What a change of a mark can wait for, besides ordinary answers and this gate's store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Awaited {
     Session,
     EarlierRun,
     Gates,
+    AbandonedWrite,
 }
 
 impl Doubts {

@@ -149,7 +149,7 @@ fn lift_floors(fences: &Fences, change: &FloorChange) {
         tracing::info!(
             pattern,
             format,
-            "marks are forgotten below a new floor; versions up to 0.3.0 refuse this store"
+            "marks are forgotten below a new floor; versions up to 0.3.0 refuse these marks"
         );
     }
     fences.floors.store(Arc::new(before.after(change)));

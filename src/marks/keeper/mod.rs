@@ -10,6 +10,7 @@
 //! Locks: a request takes the mutexes of its fences in the order of their keys. It holds them for a few dozen
 //! instructions, and never during an await, a call into the table, or a call into the ledger that can wait or call back.
 
+mod abandoned;
 mod active;
 mod admission;
 mod ask;
@@ -50,6 +51,8 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use smallvec::SmallVec;
 
+pub(crate) use self::abandoned::AbandonedWrite;
+use self::abandoned::AbandonedWrites;
 use self::active::{ActiveFence, WaiterKind};
 pub(crate) use self::admission::Begun;
 pub use self::admission::{Admission, Admitted, WaitLimit};
@@ -105,6 +108,7 @@ pub struct Keeper {
     in_use: Arc<InUse>,
     pub(crate) work: WorkCounter,
     pub(crate) doubts: Doubts,
+    pub(crate) abandoned: AbandonedWrites,
     /// The highest tokens that rules in observe mode have seen.
     observed: Mutex<Recent<Token>>,
     raises: RaiseLog,
@@ -147,6 +151,7 @@ impl Keeper {
             metrics,
             clock,
             work: WorkCounter::default(),
+            abandoned: AbandonedWrites::default(),
             observed: Mutex::new(Recent::new(OBSERVED_MAX)),
             issuers: CurrentIssuers::default(),
             timer: Timer::new(clock),
@@ -186,7 +191,7 @@ impl Keeper {
             ),
             false => (
                 Reason::StoreUnavailable,
-                "the store's disk is full or broken, so that a crash would go unnoticed: only reads are forwarded",
+                "the disk of the marks is full or broken, so that a crash would go unnoticed: only reads are forwarded",
             ),
         }
     }
@@ -282,10 +287,11 @@ impl Keeper {
         self.doubts.hold_left()
     }
 
-    /// What a change of this resource waits for, besides answers and this gate's store. The text names hosts, so it is
+    /// What a change of this resource waits for, besides ordinary answers and this gate's store. The text names hosts, so it is
     /// not for clients.
     pub(crate) fn awaited(&self, resource: &str) -> Option<(Awaited, String)> {
-        self.doubts.awaited(self.fences.key(resource), resource)
+        let abandoned = || Some((Awaited::AbandonedWrite, self.abandoned.oldest_on(resource)?));
+        abandoned().or_else(|| self.doubts.awaited(self.fences.key(resource), resource))
     }
 
     /// Tells operators why a write on these resources is in doubt for `settle_after`.

@@ -83,7 +83,7 @@ pub enum OperatorError {
     #[error("another reset of this resource is under way")]
     ResetUnderWay,
     /// The store has not taken the change yet. The keeper tries again by itself.
-    #[error("the store can't save the change now; fencegate keeps trying")]
+    #[error("the gate can't save the change now; fencegate keeps trying")]
     Unstored,
     /// This instance does not own the fences. Another one may.
     #[error("this instance does not own the fences; ask the one that is active")]

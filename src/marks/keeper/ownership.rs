@@ -1,5 +1,5 @@
 //! Requests that are woken when this instance's ownership lapses. The list has several parts, so that cores
-//! don't wait for each other at one lock. Ownership can only lapse if several instances can own the store.
+//! don't wait for each other at one lock. Ownership can only lapse if several instances can own the marks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

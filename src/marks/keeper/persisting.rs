@@ -97,12 +97,12 @@ impl UnstoredRaises {
                 // Only for the first of several raises that fail together.
                 // The end of a tenure has its own line in the log.
                 if self.0.fetch_add(1, Ordering::AcqRel) == 0 && !matches!(error, StoreError::NotOwner) {
-                    tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the store can save it");
+                    tracing::error!(resource = name, %error, "a mark could not be made durable: raises get 503 until the gate can save it");
                 }
             }
             (true, None) => {
                 if self.0.fetch_sub(1, Ordering::AcqRel) == 1 {
-                    tracing::info!("the store can save marks again");
+                    tracing::info!("the gate can save marks again");
                 }
             }
             (false, None) | (true, Some(_)) => {}

@@ -101,7 +101,7 @@ fn run(keeper: &Weak<Keeper>, sweeper: &Sweeper) {
         if keeper.is_owner()
             && let Err(error) = sweep.step(&keeper)
         {
-            paced!(debug, %error, "no mark is forgotten while the store fails");
+            paced!(debug, %error, "no mark is forgotten while marks can't be saved");
         }
     }
 }

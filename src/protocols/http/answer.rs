@@ -122,7 +122,7 @@ impl Answer {
         let refusal = &mut self.refusal;
         if refusal.reason.invites_retry() {
             refusal.detail = format!(
-                "the backend has a part of the write, which may be enough; the write was cut with {}: {}",
+                "the store has a part of the write, which may be enough; the write was cut with {}: {}",
                 refusal.reason.as_str(),
                 refusal.detail
             );
@@ -248,8 +248,8 @@ fn title(reason: Reason) -> &'static str {
         Reason::StoreUnavailable => "The token can't be made durable now",
         Reason::NotOwner => "This instance does not own the fences",
         Reason::Overloaded => "Too many requests are already waiting",
-        Reason::UpstreamUnreachable => "The backend can't be reached",
-        Reason::UpstreamFailed => "The backend's answer is lost",
-        Reason::UpstreamTimeout => "The backend's answer did not come in time",
+        Reason::UpstreamUnreachable => "The store can't be reached",
+        Reason::UpstreamFailed => "The store's answer is lost",
+        Reason::UpstreamTimeout => "The store's answer did not come in time",
     }
 }

@@ -9,7 +9,7 @@ use super::request::refuse_upgrade;
 use crate::config::{Credentials, Listener};
 use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::why::{came, origin, why};
-use crate::decide::rules::{Judged, Reads, Request, Rule, Scratch, Sender, is_field_name};
+use crate::decide::rules::{AnyRule, Judged, Reads, Request, Rule, Scratch, Sender, is_field_name};
 use crate::gate::{Asked, Lines, Unit};
 use crate::wire::http1::{Framing, HeaderStorage, RequestHead, parse_request, write_request_head};
 
@@ -195,6 +195,7 @@ fn passes(rule: Option<&Rule>, unit: Unit) -> &'static str {
     match rule {
         None if unit == Unit::Write => "passes unfenced: no rule matches, and unmatched.writes is pass",
         None => "passes unfenced: no rule matches, and unmatched.reads is pass",
+        Some(rule) if rule.passes() => "passes without a fence: the rule has action: pass",
         Some(rule) if rule.reads == Reads::Ignore => "passes: the rule has reads: ignore",
         Some(_) => "passes: it is a read, and carries no token",
     }
@@ -213,7 +214,7 @@ fn note_changes(head: &RequestHead<'_, '_>, with_url: &str, lines: &mut Lines) {
         lines.add("note", &format!("not forwarded: {}", dropped.join(", ")));
     }
     if head.framing == Framing::Chunked {
-        let note = "the backend gets the body in other chunks, without extensions; \
+        let note = "the store gets the body in other chunks, without extensions; \
                     a token in the trailers is refused (400)";
         lines.add("note", note);
     }

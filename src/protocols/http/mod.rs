@@ -14,6 +14,7 @@ mod exchange;
 mod explain;
 mod h1;
 mod h2;
+mod line;
 mod login;
 mod redirect;
 mod referer;

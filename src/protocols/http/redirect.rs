@@ -122,11 +122,11 @@ pub fn refusal(status: u16, is_sent: bool, doubtful: bool) -> Answer {
     // Only these two ask for the same request again. The others can also follow a write that was applied.
     let in_doubt = is_sent && (doubtful || !matches!(status, 307 | 308));
     let outcome = match in_doubt {
-        true => "The backend may have applied the write",
+        true => "The store may have applied the write",
         false => "The write was not applied",
     };
     let detail = format!(
-        "the backend redirects this write ({status}) past the gate, where no token is compared. {outcome}. \
+        "the store redirects this write ({status}) past the gate, where no token is compared. {outcome}. \
          Point upstream.url at the server that takes the write. For a cluster such as WebHDFS, use hold --catch and a tcp \
          listener with upstream.destinations. `redirects: pass` is safe only if the redirect leads to this gate"
     );

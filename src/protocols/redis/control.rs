@@ -75,13 +75,13 @@ pub enum ControlError {
     #[error(transparent)]
     NoConn(#[from] NoConn),
     /// The server has not answered. It may be busy with another client's slow command.
-    #[error("the backend has not answered the gate's own question within {0:?}")]
+    #[error("the store has not answered the gate's own question within {0:?}")]
     Late(Duration),
     /// The connection broke, or the answer can't be read.
-    #[error("asking the backend failed: {0}")]
+    #[error("asking the store failed: {0}")]
     Broken(#[from] io::Error),
     /// A Redis server does not answer like this.
-    #[error("the backend's answer to {what} doesn't look like the answer of a Redis server")]
+    #[error("the store's answer to {what} doesn't look like the answer of a Redis server")]
     NoServer {
         /// What was asked.
         what: &'static str,
@@ -90,7 +90,7 @@ pub enum ControlError {
     #[error("another server answers at the address of this connection's server; connect again")]
     OtherServer,
     /// The server refuses the question.
-    #[error("the backend refuses {what}: {text}{advice}")]
+    #[error("the store refuses {what}: {text}{advice}")]
     Refused {
         /// What was asked.
         what: &'static str,
@@ -345,7 +345,7 @@ impl Control {
         let mut conn = self.logged_in().await?;
         let answer = exchange(&mut conn, &[b"COMMAND"]).await?;
         let table = tables::read(&answer).ok_or_else(|| refused("COMMAND", &answer))?;
-        tracing::debug!(commands = table.len(), "the backend's commands are read");
+        tracing::debug!(commands = table.len(), "the store's commands are read");
         let mut connection = OpenConnection {
             conn,
             table: Arc::new(table),
@@ -410,7 +410,7 @@ async fn unless_silent<T>(answer: impl Future<Output = T>) -> Option<T> {
     if answer.is_none() {
         paced!(
             info,
-            "the backend has been silent on the gate's own connection for 5s; the gate opens a new one"
+            "the store has been silent on the gate's own connection for 5s; the gate opens a new one"
         );
     }
     answer

@@ -174,6 +174,12 @@ fn decision(settings: &Settings, claims: &Claims) -> String {
     let without_token = claims.enforced().filter(|claim| claim.token.is_none());
     let mut decision = match claims.verdict() {
         Verdict::Pass if claims.has_foreign_read() => Unit::Read.foreign().into(),
+        Verdict::Pass if let Some(rule) = claims.rule().filter(|_| claims.is_exempt()) => {
+            format!(
+                "passes without a fence: rule {} has action: pass",
+                rules[rule].name
+            )
+        }
         Verdict::Pass => "passes without a comparison".into(),
         Verdict::Observe if claims.objection().is_some() => "passes without a comparison".into(),
         Verdict::Observe => "passes; its rules only observe".into(),

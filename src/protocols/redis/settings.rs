@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::credentials::{CredentialKeys, User};
-use super::warnings::{warning_about_name, warning_in_rule};
+use super::warnings::{may_have_keys, warning_about_name, warning_in_rule};
 use crate::base::url::Host;
 use crate::config::{
-    Choice, Configured, Count, Cover, Credentials, File, Flag, Form, FormatKeys, Lint, Linted, List,
-    ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, SentinelKeys, TermKeys, Text,
-    TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, fences_of, settle_after,
+    ActionOrPass, Choice, Configured, Count, Cover, Credentials, File, Flag, Form, FormatKeys, Lint, Linted,
+    List, ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, SentinelKeys, TermKeys, Text,
+    TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, fences_of, settle_after, warn_of_hidden,
     warn_of_shadows, warning_about_resource,
 };
 use crate::decide::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
@@ -129,8 +129,9 @@ section! {
         /// Whether the resource's name is put into lower case, so that captures which differ only in letter case
         /// give the same resource. The fixed text of a pattern must still match exactly.
         fold_case: Flag = "false",
-        /// deny refuses the writes that the rule matches.
-        action: Choice<Action> = "fence",
+        /// deny refuses the writes that the rule matches. pass is for commands that need no fence: they go through
+        /// with or without a token, and no holder waits for them. Such a rule must list its commands.
+        action: ActionOrPass = "fence",
     }
 }
 
@@ -273,7 +274,10 @@ impl RuleKeys {
             token,
         };
         let about = (&self.places, self.action);
-        let fences = fences_of(reader, about, single, self.fences.take(), one)?;
+        let fences = match reader.passes(&self.places, &self.r#match.places, "commands") {
+            true => Vec::new(),
+            false => fences_of(reader, about, single, self.fences.take(), one)?,
+        };
         self.r#match.warn(reader, self.action, &fences);
         for token in fences.iter().map(|fence| &fence.token) {
             let is_unused = self.scope == Scope::Transaction && token.pattern.is_some();
@@ -327,6 +331,9 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
     let (mut rules, fences) = build_rules(reader, &keys.listener, settle_after, read, RuleKeys::build);
     warn_of_shadows(reader, read, &rules, |rule, earlier| {
         rule.shadow(earlier.iter().copied())
+    });
+    warn_of_hidden(reader, read, &rules, |first, later| {
+        first.hidden_command(later, may_have_keys)
     });
     if let Some(credentials) = &backend.credentials {
         credentials.check_clients(reader, &keys.listener, &backend.places);

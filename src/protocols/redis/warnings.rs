@@ -65,17 +65,13 @@ fn cure_of_spelling(first: &str, below: &str) -> Option<String> {
 
 /// A warning about a command that doesn't fit the rest of its rule. `name` is in lower case.
 pub(super) fn warning_in_rule(name: &str, has_keys: bool, action: Action) -> Option<String> {
-    let is_only = |lists: &[&str]| {
-        let is_listed = |known| lists.iter().any(|list| has(list, known));
-        is_known(name) && taken_by(name).all(is_listed)
-    };
     // A server can have commands of other names. Only a rule that denies lets a command through by missing it.
     let is_strange = || !is_known(name) && !name.contains('.') && warning_about_name(name).is_none();
     let warning = match action {
-        Action::Deny if is_only(&[READS, KEYLESS_READS]) => {
+        Action::Deny if is_only(name, &[READS, KEYLESS_READS]) => {
             "only reads, and action: deny refuses only writes; to forbid it, use an ACL of the server"
         }
-        _ if has_keys && is_only(&[KEYLESS, KEYLESS_READS]) => {
+        _ if has_keys && !may_have_keys(name) => {
             "names no key, so a rule with keys never takes it; give it a rule without keys"
         }
         Action::Deny if is_strange() => {
@@ -84,6 +80,16 @@ pub(super) fn warning_in_rule(name: &str, has_keys: bool, action: Action) -> Opt
         Action::Deny | Action::Fence => return None,
     };
     Some(format!("{} {warning}", name.to_ascii_uppercase()))
+}
+
+pub(super) fn may_have_keys(name: &str) -> bool {
+    !is_only(name, &[KEYLESS, KEYLESS_READS])
+}
+
+/// Whether all commands of this name are known, and stand in these lists.
+fn is_only(name: &str, lists: &[&str]) -> bool {
+    let is_listed = |known| lists.iter().any(|list| has(list, known));
+    is_known(name) && taken_by(name).all(is_listed)
 }
 
 fn is_known(name: &str) -> bool {

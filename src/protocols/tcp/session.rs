@@ -95,7 +95,7 @@ enum Stop {
 
 impl Stop {
     fn backend_broke(error: &io::Error) -> Stop {
-        let why = format!("the backend's connection broke: {error}");
+        let why = format!("the store's connection broke: {error}");
         Stop::Broken(Reason::UpstreamFailed, why)
     }
 }
@@ -232,7 +232,7 @@ impl<'a, 'k> Session<'a, 'k> {
                 Sent::Cut(cut) => return Err(Stop::Cut(cut)),
                 Sent::Broken(error) => {
                     // It may have sent the reason before it closed.
-                    tracing::debug!(%error, "the rest of a session's data can't be sent to the backend");
+                    tracing::debug!(%error, "the rest of a session's data can't be sent to the store");
                     self.outbox.clear();
                     self.up = Up::Refused;
                     return Ok(true);
@@ -334,11 +334,11 @@ impl<'a, 'k> Session<'a, 'k> {
         // It is logged now, and the backend's end is waited for.
         self.subject.refuse_cut(None, cut);
         if !self.outbox.is_empty() {
-            let why = "the backend had not yet accepted all of the client's data".into();
+            let why = "the store had not yet accepted all of the client's data".into();
             return Err(Stop::Broken(Reason::StaleToken, why));
         }
         if self.down != Down::Open {
-            let why = "the backend had already closed its side of the connection".into();
+            let why = "the store had already closed its side of the connection".into();
             return Err(Stop::Broken(Reason::StaleToken, why));
         }
         self.drop_client();
@@ -398,7 +398,7 @@ impl<'a, 'k> Session<'a, 'k> {
 
     fn finish(mut self) {
         if self.up == Up::Refused {
-            let why = "the backend stopped accepting the session's data".into();
+            let why = "the store stopped accepting the session's data".into();
             return self.end(Stop::Broken(Reason::UpstreamFailed, why));
         }
         self.conn.close();

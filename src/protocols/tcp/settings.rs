@@ -213,7 +213,7 @@ pub fn check(reader: &mut Reader, keys: TcpKeys) -> Option<Configured<Settings>>
     let backend = &keys.upstream;
     if backend.shared.tls.is_some() && backend.proxy_protocol == ProxyProtocol::V2 {
         // Backends want the header before the handshake.
-        let message = "can't be v2 where the connection to the backend has TLS";
+        let message = "can't be v2 where the connection to the store has TLS";
         reader.problem_at_key(&backend.places, "proxy_protocol", message);
     }
     let listener =

@@ -87,7 +87,7 @@ pub(crate) struct Rule {
 /// Whose tokens a rule compares.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// The rule only denies.
+    /// The rule only denies, or passes.
     #[default]
     Nobody,
     Lock(String),
@@ -218,7 +218,7 @@ impl Listener {
 impl Rule {
     fn owner_among(&self, locks: &[Lock]) -> Owner {
         match self.resource() {
-            _ if self.action.as_deref() == Some("deny") => Owner::Nobody,
+            _ if matches!(self.action.as_deref(), Some("deny" | "pass")) => Owner::Nobody,
             Some(resource) => {
                 let entry = locks.iter().find(|entry| entry.resource == resource);
                 entry.map_or(Owner::Unnamed, |entry| Owner::Lock(entry.lock.clone()))

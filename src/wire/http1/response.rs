@@ -78,7 +78,7 @@ impl ResponseHead<'_, '_> {
 
 /// An answer that can't be used: the state of its connection is unknown, and the answer counts as lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("the backend's answer is malformed: {0}")]
+#[error("the store's answer is malformed: {0}")]
 pub struct ResponseError(pub &'static str);
 
 /// Reads the head of an answer to a request with `method`: `head` is what

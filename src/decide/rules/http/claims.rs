@@ -30,10 +30,12 @@ impl Rule {
             write: asked.write,
             from: &asked.request.from,
         };
-        claims.claim(&claim, |name| {
-            let filled = fence.resource.fill(asked, path, self.fold_case, name);
-            filled.map_err(|(reason, detail)| Fault::Unreadable(reason, unnamed.unwrap_or(detail)))
-        });
+        for reading in fence.resource.readings(asked) {
+            claims.claim(&claim, |name| {
+                let filled = fence.resource.fill(&reading, path, self.fold_case, name);
+                filled.map_err(|(reason, detail)| Fault::Unreadable(reason, unnamed.unwrap_or(detail)))
+            });
+        }
     }
 
     /// Objects to a write that would pass without a token, although its client has meant to send one. The

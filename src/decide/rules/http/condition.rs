@@ -115,7 +115,7 @@ fn header(asked: &Asked<'_>, name: &str, value: &ValuePattern, fold_case: bool, 
     }
     if !first.name.eq_ignore_ascii_case(name) {
         return Tried::Unclear(
-            "a header field has a name that some backends confuse with a field that the rule asks for",
+            "a header field has a name that some stores confuse with a field that the rule asks for",
         );
     }
     let text = String::from_utf8_lossy(first.value);

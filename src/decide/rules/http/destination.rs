@@ -4,6 +4,8 @@
 //! second path belongs to one of these resources, or to none that has a fence. Otherwise a client could write
 //! to a resource without its token.
 
+use std::iter::repeat;
+
 use super::claims::deny;
 use super::host::Host;
 use super::path_from::{PathFrom, read_query};
@@ -155,7 +157,7 @@ impl RuleSet {
     }
 
     fn rule_of(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<Option<&Rule>, Objection> {
-        let detail = "backends could differ on whether a rule matches the Destination";
+        let detail = "stores could differ on whether a rule matches the Destination";
         self.find(place, &scratch.destination)
             .map_err(|_| deny(Reason::AmbiguousPath, detail, None))
     }
@@ -164,11 +166,12 @@ impl RuleSet {
 impl Rule {
     /// Checks that the resources which the rule names for this path are claimed already.
     fn has_claimed(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<(), Objection> {
-        for fence in self.fences.iter().filter(|fence| fence.path_from.is_none()) {
+        let own = self.fences.iter().filter(|fence| fence.path_from.is_none());
+        for (fence, reading) in own.flat_map(|fence| repeat(fence).zip(fence.resource.readings(place))) {
             let mut name = String::new();
             fence
                 .resource
-                .fill(place, &scratch.destination, self.fold_case, &mut name)
+                .fill(&reading, &scratch.destination, self.fold_case, &mut name)
                 .map_err(|(reason, _)| deny(reason, UNNAMED, Some(self)))?;
             let is_claimed = scratch.claims().any(|claim| claim.resource == name);
             if !is_claimed {
@@ -187,7 +190,7 @@ fn read<'a>(request: &Request<'a>, field: &str) -> Result<Option<&'a str>, &'sta
         return Ok(None);
     };
     if found.next().is_some() || !first.name.eq_ignore_ascii_case(field) {
-        return Err("the Destination was sent twice, or under a name that some backends confuse with it");
+        return Err("the Destination was sent twice, or under a name that some stores confuse with it");
     }
     let text = std::str::from_utf8(first.value).map_err(|_| "the Destination is not UTF-8")?;
     let text = text.trim_matches([' ', '\t']);

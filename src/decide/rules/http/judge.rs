@@ -7,22 +7,23 @@ use httparse::Header;
 
 use super::claims::deny;
 use super::path::{self, Segments, Tail};
+use super::query::Plus;
 use super::request::{Asked, Request, Tried, split_target};
 use super::special_fields::SpecialFields;
 use super::{Rule, RuleSet, demands};
 use crate::base::Reason;
 use crate::decide::rules::index::Field;
 use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
-use crate::decide::rules::{Locks, Policy, Scratch, Sent};
+use crate::decide::rules::{AnyRule, Locks, Policy, Scratch, Sent};
 
 /// The result of [`RuleSet::judge`].
 #[derive(Clone, Debug)]
 pub enum Judgement<'r> {
     /// The request goes through without a comparison.
     Pass {
-        /// The rule that takes the request, if any: it compares nothing for this read.
+        /// The rule that takes the request, if any: it compares nothing for this request.
         rule: Option<&'r Rule>,
-        /// Whether the request is a write. No rule takes it then.
+        /// Whether the request is a write. Only a rule with `action: pass` can take it then.
         write: bool,
     },
     /// The request's tokens must be compared with the marks. The claims are in the scratch.
@@ -134,7 +135,14 @@ impl RuleSet {
         scratch: &mut Scratch,
     ) -> Result<(), Objection> {
         let (write, claims) = (asked.write, &mut scratch.claims);
-        let wants_claims = found.is_some_and(|rule| claims.meet(rule, write, &asked.request.from, DENIED));
+        let wants_claims = match found {
+            Some(rule) if rule.passes() => {
+                rule.let_pass(asked, &scratch.segments, claims);
+                false
+            }
+            Some(rule) => claims.meet(rule, write, &asked.request.from, DENIED),
+            None => false,
+        };
         self.check_fields(asked, special, found, claims)?;
         if matches!(claims.verdict(), Verdict::Refuse(_)) {
             return Ok(());
@@ -158,7 +166,7 @@ impl RuleSet {
         if may_have_second_path || write && rule.has_second_path() {
             self.check_second_paths(asked, found, special.destination, scratch);
         }
-        if write && rule.may_pass_without_token() {
+        if write && rule.may_pass_without_token() && !rule.passes() {
             rule.refuse_unread_token(&asked.request, &mut scratch.claims);
         }
         if !self.former.is_empty() && scratch.claims.wants_former_names(rule) {
@@ -207,6 +215,7 @@ impl RuleSet {
             request: *request,
             write: !self.is_safe(request.method),
             query,
+            plus: Plus::Space,
             locks: Locks {
                 guards: &self.former.guards,
                 name: special.lock,
@@ -318,7 +327,7 @@ impl Rule {
     }
 
     pub(super) fn takes_method(&self, asked: &Asked<'_>) -> Tried {
-        if !asked.write {
+        if !asked.write && !self.passes() {
             return match self.takes_reads() {
                 true => Tried::Matches,
                 false => Tried::OtherMethod,
@@ -354,9 +363,9 @@ fn refuse_override(special: &SpecialFields<'_>, rule: Option<&Rule>, bound: bool
 const METHOD_CASE: &str =
     "methods are case-sensitive, and this one differs from a method of the rule only in letter case";
 const PARAMETERS: &str = "a segment has a ; and the rule would match the path without the text after it";
-const OVERRIDE: &str = "a header field asks the backend for another method";
-const OTHER_PATH: &str = "a header field asks the backend for another path";
+const OVERRIDE: &str = "a header field asks the store for another method";
+const OTHER_PATH: &str = "a header field asks the store for another path";
 const HOP_BY_HOP: &str = "Connection names a field that the rule reads";
 const SHIFTED: &str =
-    "whether a rule matches depends on how the backend reads an empty segment or an encoded slash";
+    "whether a rule matches depends on how the store reads an empty segment or an encoded slash";
 const DENIED: &str = "the rule denies this write";

@@ -11,6 +11,7 @@ mod demands;
 mod destination;
 mod judge;
 mod mixed;
+mod passing;
 mod path_from;
 mod pattern;
 mod query;
@@ -41,7 +42,7 @@ pub use self::template::{Template, is_field_name};
 use super::overlap::{self, Comparison};
 use super::url::{host, path};
 use super::{
-    AnyRule, Demands, Fenced, Former, Paths, Rename, Renaming, RuleTerms, Rules, Unmatched, include,
+    Action, AnyRule, Demands, Fenced, Former, Paths, Rename, Renaming, RuleTerms, Rules, Unmatched, include,
 };
 use crate::base::TokenFormat;
 
@@ -71,7 +72,7 @@ pub struct Rule {
     pub methods: Option<Box<[Box<str>]>>,
     /// Further conditions that a request must meet.
     pub conditions: Conditions,
-    /// The fences: at least one, unless the rule denies.
+    /// The fences: at least one, unless the rule denies or passes.
     pub fences: Box<[FenceRule]>,
 }
 
@@ -133,6 +134,10 @@ impl Rules for RuleSet {
         self.rules.iter().map(|rule| &rule.terms)
     }
 
+    fn has_fences(&self) -> bool {
+        self.rules.iter().any(|rule| rule.enforces() && !rule.passes())
+    }
+
     fn former(&self) -> &Former<RuleSet> {
         &self.former
     }
@@ -166,8 +171,12 @@ impl AnyRule for Rule {
 
     fn covers(&self, later: &Rule) -> bool {
         include(self.methods.as_deref(), later.methods.as_deref())
-            && (self.takes_reads() || !later.takes_reads())
+            && (self.takes_reads() || !later.takes_reads() && (self.passes() || !later.passes_reads()))
             && self.covers_place(later, &later.conditions.hosts)
+    }
+
+    fn passes(&self) -> bool {
+        self.fences.is_empty() && self.action == Action::Fence
     }
 
     fn may_meet(&self, other: &Rule) -> bool {
@@ -195,8 +204,8 @@ impl Rule {
         (self.fold_case, names.collect::<Vec<_>>())
     }
 
-    /// Whether the rule takes reads. If it would compare none, a later rule can take them: so if it denies,
-    /// or if all of its fences are for second paths, which reads don't have.
+    /// Whether the rule takes all reads. If it would compare none, a later rule can take them: so if it denies or
+    /// passes, or if all of its fences are for second paths, which reads don't have.
     fn takes_reads(&self) -> bool {
         self.fences.iter().any(|fence| fence.path_from.is_none())
     }

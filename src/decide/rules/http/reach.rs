@@ -47,7 +47,7 @@ impl Rule {
     }
 
     /// `None` stands for every method.
-    fn takes_write(&self, method: Option<&str>) -> bool {
+    pub(super) fn takes_write(&self, method: Option<&str>) -> bool {
         let methods = self.methods.as_deref();
         methods.is_none_or(|methods| methods.iter().any(|known| Some(&**known) == method))
     }

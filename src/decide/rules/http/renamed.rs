@@ -3,6 +3,8 @@
 //! The earlier rules only give names. The present rules decide everything else: which clients may write, which
 //! methods are writes, and which paths are accepted.
 
+use std::iter::repeat;
+
 use super::claims::deny;
 use super::path::{self, Segments};
 use super::request::{Asked, Request};
@@ -106,9 +108,12 @@ impl RuleSet {
         let mut known = rule.fences.iter().filter_map(|fence| fence.path_from.as_deref());
         let field = field.and_then(|field| known.find(|known| known.eq_ignore_ascii_case(field)));
         let fences = rule.fences.iter().enumerate();
-        for (index, fence) in fences.filter(|(_, fence)| fence.path_from.as_deref() == field) {
+        let fences = fences.filter(|(_, fence)| fence.path_from.as_deref() == field);
+        for ((index, fence), reading) in
+            fences.flat_map(|one| repeat(one).zip(one.1.resource.readings(asked)))
+        {
             let mut name = String::new();
-            match fence.resource.fill(asked, segments, rule.fold_case, &mut name) {
+            match fence.resource.fill(&reading, segments, rule.fold_case, &mut name) {
                 Ok(()) => claims.push(FormerClaim {
                     resource: name,
                     token: fence.token.look(&asked.request).token(fence.format),

@@ -2,6 +2,7 @@
 
 use httparse::Header;
 
+use super::query::Plus;
 use crate::decide::rules::{Locks, Sender};
 
 /// The parts of a request that rules read.
@@ -27,6 +28,8 @@ pub(super) struct Asked<'a> {
     pub(super) write: bool,
     /// The query that follows this path.
     pub(super) query: Option<&'a str>,
+    /// How a `+` is read where the query names a resource.
+    pub(super) plus: Plus,
     pub(super) locks: Locks<'a>,
 }
 

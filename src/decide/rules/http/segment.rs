@@ -54,7 +54,7 @@ impl Segment {
         } else if texts.iter().all(String::is_empty) {
             Ok(Segment::Capture(names.remove(0)))
         } else if texts.iter().any(|text| text.contains(';')) {
-            Err("some backends cut a segment at a ;, so it can't stand beside a capture; capture the whole segment".into())
+            Err("some stores cut a segment at a ;, so it can't stand beside a capture; capture the whole segment".into())
         } else {
             Ok(Segment::Mixed(Box::new(Mixed::new(texts, names))))
         }

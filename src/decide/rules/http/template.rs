@@ -4,7 +4,8 @@
 //! `{header.NAME}` and `{query.NAME}`. A capture of one segment never has a slash, so a slash between two
 //! such captures keeps names apart. Other parts can have any text. Then two resources can get the same name
 //! and share a fence, which refuses too many writes, never too few. But one resource must never get two
-//! names. Therefore requests are refused here if backends could read them in different ways.
+//! names. Therefore requests are refused here if backends could read them in different ways. Only a `+` in the query
+//! is too common for that: such a request gets the name of each reading.
 
 use std::borrow::Cow;
 
@@ -97,6 +98,15 @@ impl Template {
         !self.parts.iter().any(reads_further)
     }
 
+    /// The request with each reading of its query that can give another name.
+    #[inline]
+    pub(super) fn readings<'a>(&self, asked: &Asked<'a>) -> impl Iterator<Item = Asked<'a>> + use<'a> {
+        let has_two = asked.query.is_some_and(|query| query.contains('+'))
+            && self.parts.iter().any(|part| matches!(part, Part::Query(_)));
+        let plus = Plus::Itself;
+        std::iter::once(*asked).chain(has_two.then_some(Asked { plus, ..*asked }))
+    }
+
     /// Appends the resource's name to `into`. After an error, `into` can have a part of the name.
     pub(super) fn fill(
         &self,
@@ -116,7 +126,9 @@ impl Template {
                 Part::Capture(capture) => into.push_str(&part_of(capture, segments, fold_case)?),
                 Part::Host => host(asked.request.host, fields)?.push(into),
                 Part::Header(name) => into.push_str(header_value(fields, name)?),
-                Part::Query(name) => into.push_str(&query_value(asked.query.unwrap_or(""), name)?),
+                Part::Query(name) => {
+                    into.push_str(&query_value(asked.query.unwrap_or(""), name, asked.plus)?)
+                }
             }
         }
         if fold_case {
@@ -234,18 +246,14 @@ fn header_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a str, Unname
 
 /// The value of the only query field with this name. Fields count too if some backend could take their names
 /// for this one.
-fn query_value<'a>(query: &'a str, name: &str) -> Result<Cow<'a, str>, Unnamed> {
+fn query_value<'a>(query: &'a str, name: &str, plus: Plus) -> Result<Cow<'a, str>, Unnamed> {
     if query.contains([';', '#', '\\']) || query.bytes().any(|b| b <= b' ' || b == 0x7f) {
         return Err(ambiguous(
             "the query names the resource and can be read in two ways",
         ));
     }
-    // Backends differ on a `+`, so a text with a `+` is refused.
-    let decode = |text| {
-        decode(text, Plus::Refused).ok_or(ambiguous(
-            "the query names the resource and has a bad encoding, or a + that should be %20 or %2B",
-        ))
-    };
+    let decode =
+        |text| decode(text, plus).ok_or(ambiguous("the query names the resource and has a bad encoding"));
     let mut found = None;
     for pair in query.split('&') {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));

@@ -452,7 +452,7 @@ fn a_query_field_names_a_resource_only_if_it_can_be_read_in_one_way() {
         ("bucket=a&b%75cket=b", "ambiguous-path"),
         ("bucket=a&BUCKET=b", "ambiguous-path"),
         ("bucket=a;bucket=b", "ambiguous-path"),
-        ("bucket=a+b", "ambiguous-path"),
+        ("bucket=a+b", "q/a b=7 q/a+b=7"),
         ("bucket=%zz", "ambiguous-path"),
         ("bucket=%FF", "ambiguous-path"),
         ("bucket=%00", "ambiguous-path"),

@@ -39,13 +39,13 @@ pub fn why(rule: &Rule, tried: Tried, request: &Request<'_>) -> String {
             format!("ambiguous: {method} differs from one of {methods} only in letter case")
         }
         Tried::Parameters if rule.path.is_mixed() => {
-            format!("ambiguous: a segment of {path} has a ;, and some backends cut off what follows it")
+            format!("ambiguous: a segment of {path} has a ;, and some stores cut off what follows it")
         }
         Tried::Parameters => {
-            format!("ambiguous: the path is {path} only for a backend that cuts off a ; and what follows it")
+            format!("ambiguous: the path is {path} only for a store that cuts off a ; and what follows it")
         }
         Tried::Shifted => format!(
-            "ambiguous: whether the path is {path} depends on how the backend reads an empty segment or a %2F"
+            "ambiguous: whether the path is {path} depends on how the store reads an empty segment or a %2F"
         ),
         Tried::OtherHost => format!(
             "does not match: the path is {path}, and the host {} is not {}",

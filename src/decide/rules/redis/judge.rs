@@ -8,7 +8,7 @@ use crate::base::{Labels, Reason, TokenFormat};
 use crate::decide::rules::index::{Field, Seen};
 use crate::decide::rules::sent::malformed;
 use crate::decide::rules::verdict::Extracted;
-use crate::decide::rules::{Action, Locks, Sender};
+use crate::decide::rules::{Action, AnyRule, Locks, Sender};
 
 /// The parts of a command that rules read, beside its keys.
 #[derive(Clone, Copy, Debug)]
@@ -137,9 +137,11 @@ impl RedisRules {
             && first.is_some_and(|rule| rule.takes_by_name() && rule.action == Action::Fence)
     }
 
-    /// Whether a rule for commands without keys has this name among its commands.
+    /// Whether a rule that fences or denies commands without keys has this name among its commands.
     pub(crate) fn names_keyless(&self, name: &str) -> bool {
-        let by_name = self.samples().filter(|rule| rule.takes_by_name());
+        let by_name = self
+            .samples()
+            .filter(|rule| rule.takes_by_name() && !rule.passes());
         by_name
             .flat_map(|rule| rule.commands.iter().flatten())
             .any(|command| **command == *name)
@@ -196,6 +198,9 @@ impl RedisRule {
     #[inline]
     fn claim(&self, act: &Act<'_>, key: Key<'_>, rules: &RedisRules, notes: &mut Notes) {
         let Notes { claims, captured, .. } = notes;
+        if self.passes() {
+            return claims.meet_passing(self, &act.from);
+        }
         if !claims.meet(self, key.write, &act.from, "the rule denies it") {
             return;
         }

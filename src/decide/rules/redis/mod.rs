@@ -78,6 +78,10 @@ impl Rules for RedisRules {
         self.rules.iter().map(|rule| &rule.terms)
     }
 
+    fn has_fences(&self) -> bool {
+        self.rules.iter().any(|rule| rule.enforces() && !rule.passes())
+    }
+
     fn former(&self) -> &Former<RedisRules> {
         &self.former
     }
@@ -106,7 +110,7 @@ pub struct RedisRule {
     pub commands: Option<Box<[Box<str>]>>,
     /// Whether the rule takes writes whose keys are unknown.
     pub undeclared_keys: bool,
-    /// The fences: at least one, unless the rule denies.
+    /// The fences: at least one, unless the rule denies or passes.
     pub fences: Box<[RedisFence]>,
 }
 
@@ -146,6 +150,10 @@ impl AnyRule for RedisRule {
         // Reads go past a rule that denies.
         let reads = self.action == Action::Fence || later.action == Action::Deny;
         commands && reads && self.covers_keys(later)
+    }
+
+    fn passes(&self) -> bool {
+        self.fences.is_empty() && self.action == Action::Fence
     }
 
     fn may_meet(&self, other: &RedisRule) -> bool {

@@ -46,6 +46,23 @@ impl RedisRule {
         Some(shadow)
     }
 
+    /// A command of which this rule, which passes, takes all that `later` would fence or deny. A rule that lists no
+    /// commands is meant for those with keys.
+    pub(crate) fn hidden_command(
+        &self,
+        later: &RedisRule,
+        has_keys: impl Fn(&str) -> bool,
+    ) -> Option<String> {
+        let is_taken = |name: &&str| later.lists(Some(name)) && (later.commands.is_some() || has_keys(name));
+        let command = self
+            .commands
+            .iter()
+            .flatten()
+            .map(|name| &**name)
+            .find(is_taken)?;
+        self.covers_keys(later).then(|| command.to_ascii_uppercase())
+    }
+
     /// `None` stands for every command. A rule for `config` also takes `config set`.
     fn lists(&self, command: Option<&str>) -> bool {
         let container = command.and_then(|command| command.split(' ').next());

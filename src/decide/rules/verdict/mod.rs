@@ -82,6 +82,7 @@ pub(crate) struct Claims {
     /// The claims on some resource contradict each other.
     has_conflict: bool,
     meets_enforcing_rule: bool,
+    meets_passing_rule: bool,
     writes_unmatched: bool,
     /// A rule that enforces lets a write pass without its token.
     lacks_token: bool,
@@ -95,7 +96,7 @@ impl Claims {
         self.resources.clear();
         self.observers.clear();
         self.foreign_writes.clear();
-        (self.has_foreign_read, self.lacks_token) = (false, false);
+        (self.has_foreign_read, self.lacks_token, self.meets_passing_rule) = (false, false, false);
         (self.refusal, self.rule, self.drain_timeout) = (None, None, None);
         (
             self.has_conflict,
@@ -122,6 +123,15 @@ impl Claims {
             return false;
         }
         write || rule.reads == Reads::Raise
+    }
+
+    /// A rule with `action: pass` takes the request, or one of its keys. It reads no token, so `allow` is about all requests.
+    pub(super) fn meet_passing(&mut self, rule: &RuleTerms, from: &Sender<'_>) {
+        self.rule = Some(self.rule.map_or(rule.index, |first| first.min(rule.index)));
+        self.meets_passing_rule = true;
+        if !rule.allows(from) {
+            self.object(Objection::new(Fault::Excluded, Some(rule)));
+        }
     }
 
     /// With the gate's credentials the store refuses nobody, so `allow` holds without a token too.
@@ -380,6 +390,15 @@ impl Claims {
     /// Whether a rule that enforces takes the request, or the request is refused without a rule.
     pub(crate) fn is_enforced(&self) -> bool {
         self.meets_enforcing_rule || self.refusal.is_some()
+    }
+
+    /// Whether rules with `action: pass` say that the request needs no fence.
+    #[inline]
+    pub(crate) fn is_exempt(&self) -> bool {
+        self.meets_passing_rule
+            && !self.meets_enforcing_rule
+            && !self.writes_unmatched
+            && self.verdict() == Verdict::Pass
     }
 
     /// Whether the request may change something without a token that an enforcing rule compares.

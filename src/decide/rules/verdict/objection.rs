@@ -18,7 +18,7 @@ pub(crate) struct Objection {
 /// What is wrong with a request. The texts are for people: no decision reads them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
-    /// The gate logs in for its clients, and the rule's `allow` doesn't include this one.
+    /// The gate logs in for its clients or the rule passes, and the rule's `allow` doesn't include this one.
     Excluded,
     /// The store could read the request in a way that fits another rule.
     Uncertain(Reason, &'static str),

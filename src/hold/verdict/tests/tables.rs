@@ -42,6 +42,25 @@ fn a_refusal_for_the_token_counts_with_and_without_strict() {
 }
 
 #[test]
+fn an_exempt_request_is_no_evidence_and_repeats_only_itself() {
+    check(
+        true,
+        &[
+            (
+                "write a1; exempt; done; read; exempt; done",
+                "unknown: action: pass",
+            ),
+            ("write a1; exempt; done; write a2; done", "shown"),
+            (
+                "read; done; write a1; draining; write a2; exempt; done",
+                "refuted: SET a1",
+            ),
+            ("read; done; write a1; draining; write a1; exempt; done", "shown"),
+        ],
+    );
+}
+
+#[test]
 fn without_strict_nothing_else_changes_the_exit_code() {
     let rows = [
         "write a1; done",

@@ -102,6 +102,9 @@ fn report_fencing(head: &Head, status: u16, session: &Session<'_, Note>) {
     {
         port.report_fencing(what, fencing);
     }
+    if fencing == Some(Fencing::Exempt) {
+        session.report(Event::Exempt);
+    }
 }
 
 /// The gate removes its own fields from the store's answers.

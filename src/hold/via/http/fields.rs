@@ -9,7 +9,7 @@ use crate::hold::DEFAULT_HEADER;
 use crate::hold::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD, Presented, is_holder};
 use crate::hold::via::Port;
 
-/// For a command that has no number yet.
+/// For a command that has no token yet.
 pub(super) fn withhold(head: &mut Head, port: &Port) {
     if head.field(&port.header).is_some() {
         for field in [&port.header, NAME_FIELD, LIST_FIELD] {

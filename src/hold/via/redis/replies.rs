@@ -116,9 +116,11 @@ impl Reader {
         if let Some(word) = self.start.strip_prefix(FENCING_PUSH.as_bytes()) {
             // It comes before the reply to the write that it is about.
             let what = session.first_name();
-            session
-                .port
-                .report_fencing(what.unwrap_or_default(), Fencing::named(word.trim_ascii_end()));
+            let fencing = Fencing::named(word.trim_ascii_end());
+            session.port.report_fencing(what.unwrap_or_default(), fencing);
+            if fencing == Some(Fencing::Exempt) {
+                session.report(Event::Exempt);
+            }
             self.is_known = true;
             return Disposition::Muted;
         }

@@ -19,8 +19,9 @@ impl<'a, S: ClientSide> Client<'a, S> {
         keeper: &'k Arc<Keeper>,
         plan: &mut Plan<'a>,
     ) -> Result<Flight<'k>, Answer> {
-        if plan.facts.fencing.is_some() && plan.facts.write {
-            plan.facts.fencing = Some(fencing(&self.space.scratch.claims));
+        let claims = &self.space.scratch.claims;
+        if plan.facts.fencing.is_some() && (plan.facts.write || claims.is_exempt()) {
+            plan.facts.fencing = Some(fencing(claims));
         }
         let flight = match self.admit_open(keeper, plan) {
             Some(flight) => flight,

@@ -120,6 +120,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
             names: &self.space.scratch,
             rule: plan.rule,
             origin: &self.space.origin,
+            line: &self.space.line,
         };
         let alarm = &mut self.space.alarm;
         let outbox = &mut self.space.outbox;

@@ -9,7 +9,7 @@
 //!
 //! `claim.rs` answers requests that only claim a resource. `keys.rs` reads the keys of S3's `DeleteObjects`.
 //! `refusal.rs` tells the client why its request doesn't go through. `cut.rs` follows a cut write to its end.
-//! `line.rs` keeps the request's first line for the log. `warn.rs` notices gaps in the configuration.
+//! `warn.rs` notices gaps in the configuration.
 //!
 //! The rare steps stand in `Box::pin`. Their futures are large, and each request in flight would need room for them.
 
@@ -19,7 +19,6 @@ mod cut;
 mod forward;
 mod head;
 mod keys;
-mod line;
 mod refusal;
 mod warn;
 
@@ -29,9 +28,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use self::keys::Deletion;
-use self::line::Line;
 use super::answer::Answer;
 use super::credentials::SignedChunks;
+use super::line::Line;
 use super::redirect::Origin;
 use super::request::Facts;
 use super::side::{ClientSide, Next};

@@ -81,7 +81,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 self.read_answer()
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-            Err(error) => Err(self.backend_gone(format!("the backend's connection broke: {error}"))),
+            Err(error) => Err(self.backend_gone(format!("the store's connection broke: {error}"))),
         }
     }
 
@@ -93,7 +93,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                     let end = find_head_end(conn.inbox.filled(), *searched);
                     // The limit is on the head's size, however many reads it came in.
                     if end.unwrap_or(conn.inbox.len()) > ANSWER_HEAD_MAX {
-                        return Err(self.lose_answer("the head of the backend's answer is too large"));
+                        return Err(self.lose_answer("the head of the store's answer is too large"));
                     }
                     let Some(end) = end else {
                         *searched = conn.inbox.len();
@@ -137,7 +137,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                         self.settle();
                     }
                     Err(error) => {
-                        return Err(self.lose_answer(format!("the body of the backend's answer: {error}")));
+                        return Err(self.lose_answer(format!("the body of the store's answer: {error}")));
                     }
                 },
                 Progress::EarlySuccess | Progress::Switched | Progress::Done => break,
@@ -155,7 +155,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         let mut storage = HeaderStorage::new();
         let method = if facts.head_only { "HEAD" } else { "GET" };
         let mut head =
-            parse_response(head, method, &mut storage).map_err(|_| "the backend's answer is malformed")?;
+            parse_response(head, method, &mut storage).map_err(|_| "the store's answer is malformed")?;
         if let Some(credentials) = self.gate.settings.credentials() {
             // With the cookie of the gate's session, a client could use the backend directly.
             head.drop_fields("set-cookie");
@@ -185,7 +185,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             self.side.begin(&head, true);
             Progress::Switched
         } else {
-            return Err("the backend switched protocols, but the request did not ask for that");
+            return Err("the store switched protocols, but the request did not ask for that");
         };
         Ok(())
     }
@@ -305,7 +305,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             self.answer_moved_at = Instant::now();
             return self.read_answer();
         }
-        Err(self.backend_gone("the backend closed the connection before its answer was complete"))
+        Err(self.backend_gone("the store closed the connection before its answer was complete"))
     }
 
     /// No more of the answer will come. If an idle connection was closed without a word, a read is sent
@@ -348,7 +348,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         self.client_gone = true;
         self.side.forget_answer();
         let is_committed = self.flight.as_ref().is_some_and(Flight::is_committed);
-        if is_committed || self.about.facts.write && self.is_sent {
+        if is_committed || self.outlasts_client() && self.is_sent {
             Ok(())
         } else {
             Err(Failure::Reset)

@@ -119,5 +119,5 @@ const AWS_END_MAX: usize = 1024;
 const END_WAIT_MAX: Duration = Duration::from_secs(2);
 /// So many bytes fit into any backend's window. A small write then needs no question to the kernel.
 const SENT_AT_ONCE: u64 = 14 * 1024;
-const EARLY_SUCCESS: &str = "the backend reported success before it had the whole body, and may have stored a part of it. \
-    Let the backend read the body before it answers, or send smaller requests";
+const EARLY_SUCCESS: &str = "the store reported success before it had the whole body, and may have stored a part of it. \
+    Let the store read the body before it answers, or send smaller requests";

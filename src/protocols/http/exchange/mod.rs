@@ -5,8 +5,9 @@
 //!
 //! `up.rs` sends the request, and `tail.rs` holds back its end. `down.rs` passes the answer on, `wait.rs` knows the
 //! time limits, `cut_write.rs` waits for the backend after a cut, and `tunnel.rs` relays an upgraded connection.
-//! `early_success.rs` checks a 2xx that comes before the end of a write.
+//! `early_success.rs` checks a 2xx that comes before the end of a write. `abandoned.rs` names a write whose client has left.
 
+mod abandoned;
 mod cut_write;
 mod down;
 mod early_success;
@@ -22,6 +23,7 @@ pub(crate) use self::up::open_request;
 use super::answer::Answer;
 use super::body_end::BodyEnd;
 use super::credentials::{Mask, SignedChunks};
+use super::line::Line;
 use super::redirect::Origin;
 use super::request::Facts;
 use super::side::{ClientSide, Next};
@@ -31,7 +33,7 @@ use crate::base::{Buf, Reason};
 use crate::decide::rules::{Rule, Scratch};
 use crate::gate::admission::{Refusal, asks_of};
 use crate::gate::upstream::{Conn, Priority};
-use crate::marks::keeper::{Cut, Flight, LapseWaiter, Lost, Watch};
+use crate::marks::keeper::{AbandonedWrite, Cut, Flight, LapseWaiter, Lost, Watch};
 use crate::net::{Alarm, SlowReader};
 use crate::observe::CutReason;
 use crate::wire::http1::BodyReader;
@@ -81,6 +83,8 @@ pub struct RequestInfo<'a> {
     pub rule: Option<&'a Rule>,
     /// How its client has named the gate. It is known only for a write, or if the listener has a site.
     pub origin: &'a Origin,
+    /// Its method and its path, for the log.
+    pub(super) line: &'a Line,
 }
 
 /// A request in flight.
@@ -139,8 +143,10 @@ pub(crate) struct Exchange<'a, 'k, S> {
     request_moved_at: Instant,
     /// When the backend or the client's socket last moved a part of the answer.
     answer_moved_at: Instant,
-    /// When the gate last saw that the client of a read was still there.
+    /// When the gate last saw that the client was still there.
     client_seen_at: Instant,
+    /// Shows operators that this write goes on without its client.
+    abandoned: Option<Box<AbandonedWrite>>,
     /// These two extend the timeouts while the backend reads the request, or the client the answer.
     backend_reader: SlowReader,
     client_reader: SlowReader,
@@ -243,6 +249,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             request_moved_at: now,
             answer_moved_at: now,
             client_seen_at: now,
+            abandoned: None,
             backend_reader: SlowReader::default(),
             client_reader: SlowReader::default(),
             cut_reason: None,
@@ -307,6 +314,11 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             && self.flight.as_ref().is_some_and(Flight::is_committed)
     }
 
+    /// Whether the gate awaits the answer even after the client has left.
+    fn outlasts_client(&self) -> bool {
+        self.about.facts.write && !self.about.names.claims.is_exempt()
+    }
+
     /// Whether the backend has only a part of a write, and gets no more.
     fn is_broken_off(&self) -> bool {
         self.stop_sending && self.about.facts.write && !self.backend_has_data
@@ -367,6 +379,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
     }
 
     fn lose_flight(&mut self, reason: &'static str) {
+        self.abandoned = None;
         if let Some(flight) = self.flight.take() {
             lose(flight, reason, self.gate, self.about.names, self.about.rule);
         }

@@ -194,7 +194,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         {
             return Err(Failure::Unsent(flight));
         }
-        tracing::debug!(%error, "the rest of the request can't be sent to the backend");
+        tracing::debug!(%error, "the rest of the request can't be sent to the store");
         self.stop_sending = true;
         Ok(true)
     }

@@ -58,6 +58,8 @@ enum Limit {
     Window,
     /// The client of a read must still be there.
     Presence,
+    /// The gate looks whether the client of a fenced write is still there.
+    Abandonment,
 }
 
 impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
@@ -174,9 +176,12 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             if let (Some(raise), Progress::Body { .. }) = (self.raise_wait, &self.answer) {
                 next = next.min((raise.window_began + RAISE_WINDOW, Limit::Window));
             }
-        } else if !self.about.facts.write && self.gate.listener.behaviour.awaits_long_requests {
+        } else if !self.outlasts_client() && self.gate.listener.behaviour.awaits_long_requests {
             let since = self.answer_moved_at.max(self.client_seen_at);
             next = next.min((since + READER_CHECK, Limit::Presence));
+        }
+        if self.may_be_abandoned() {
+            next = next.min((self.client_seen_at + READER_CHECK, Limit::Abandonment));
         }
         next
     }
@@ -227,7 +232,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                 if self.is_sent {
                     self.note_duration(self.request_moved_at.elapsed());
                 }
-                let detail = "the backend's answer did not come within response_timeout";
+                let detail = "the store's answer did not come within response_timeout";
                 Err(self.lose(Answer::new(Reason::UpstreamTimeout, detail)))
             }
             Limit::Continue => {
@@ -238,6 +243,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             Limit::Presence if self.side.has_ended() => Err(Failure::Reset),
             Limit::Presence => {
                 self.client_seen_at = Instant::now();
+                Ok(())
+            }
+            Limit::Abandonment => {
+                self.look_for_client();
                 Ok(())
             }
             Limit::Window if self.begin_next_window() => Ok(()),

@@ -20,7 +20,7 @@ use crate::config::{
     Choice, Configured, Count, Credentials, Drain, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys,
     Optional, Positive, RandomFile, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules_with,
 };
-use crate::decide::rules::{Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
+use crate::decide::rules::{AnyRule, Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
 use crate::{section, words};
 
 /// The checked keys of a listener that speaks HTTP.
@@ -86,7 +86,7 @@ impl Settings {
     pub(super) fn checks_redirects(&self, is_write: bool, rule: Option<&Rule>) -> bool {
         is_write
             && self.keys.redirects == Redirects::Refuse
-            && rule.is_some_and(|rule| rule.mode == Mode::Enforce)
+            && rule.is_some_and(|rule| rule.mode == Mode::Enforce && !rule.passes())
     }
 
     /// Refuses a field that must not stand behind a request's body.
@@ -260,6 +260,7 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
             .for_each(|rule| rule.terms.lends_credentials = true);
     }
     s3::check_hosts(reader, &keys, &rules);
+    s3::refuse_passing(reader, &keys, &rules);
     check_site(reader, &keys, &rules);
     check_lock_down(reader, &keys);
     warn_of_rules(reader, &keys, &rules);
@@ -334,7 +335,7 @@ fn check_safe_methods(reader: &mut Reader, keys: &HttpKeys) {
         let name = &*method.value;
         if let "PUT" | "POST" | "PATCH" | "DELETE" | "MOVE" | "COPY" | "MKCOL" | "PROPPATCH" = name {
             let message =
-                format!("{path}: {name} writes on most backends, and safe methods are not fenced as writes");
+                format!("{path}: {name} writes on most stores, and safe methods are not fenced as writes");
             reader.warn(method.at, message);
         }
     }

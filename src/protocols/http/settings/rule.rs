@@ -6,12 +6,13 @@ use super::words::{
     TokenField,
 };
 use crate::config::{
-    Choice, Flag, FormatKeys, Linted, List, OneOrMore, Optional, Pairs, Placed, ReadRule, Reader, TermKeys,
-    Text, TokenExpression, WithPlace, fences_of, warn_of_shadows, warning_about_resource,
+    ActionOrPass, Choice, Flag, FormatKeys, Linted, List, OneOrMore, Optional, Pairs, Placed, ReadRule,
+    Reader, TermKeys, Text, TokenExpression, WithPlace, fences_of, warn_of_hidden, warn_of_shadows,
+    warning_about_resource,
 };
 use crate::decide::rules::{
-    Action, Carrier, Conditions, FenceRule, PathFrom, Pattern, Policy, Reads, Rule, RuleTerms, Template,
-    TokenSource, ValuePattern,
+    Action, AnyRule, Carrier, Conditions, FenceRule, PathFrom, Pattern, Policy, Reads, Rule, RuleTerms,
+    Template, TokenSource, ValuePattern,
 };
 use crate::section;
 
@@ -34,8 +35,9 @@ section! {
         /// Whether the store ignores letter case in names. Then two names that differ only in letter case
         /// are the same resource.
         fold_case: Flag = "false",
-        /// fence compares tokens. deny refuses all writes that the rule takes.
-        action: Choice<Action> = "fence",
+        /// fence compares tokens. deny refuses all writes that the rule takes. pass is for requests that need no
+        /// fence, such as a login: they go through with or without a token, and no holder waits for them.
+        action: ActionOrPass = "fence",
     }
 }
 
@@ -46,7 +48,7 @@ section! {
         /// can have fixed text beside them, as in {name}.csv.
         path: Optional<Linted<PathPattern>> => "/orders/{id}",
         /// The methods of the writes that the rule takes. If left out, it takes all writes. For reads, only
-        /// the other conditions count.
+        /// the other conditions count. But a rule with action: pass takes only these methods, also among reads.
         methods: Optional<List<WithPlace<Linted<Method>>>> => "[PUT, DELETE]",
         /// The host: store.test, or *.store.test for all names below it.
         host: Optional<OneOrMore<Linted<Host>>> => "store.test",
@@ -255,12 +257,15 @@ pub(super) fn warn_of_reach(
     warn_of_shadows(reader, read, rules, |rule, earlier| {
         rule.shadow(earlier.iter().copied(), is_safe)
     });
+    warn_of_hidden(reader, read, rules, |first, later| {
+        first.hidden_method(later, is_safe)
+    });
     let folders = Folders::of(rules, unmatched_writes);
     for (rule, read) in rules.iter().zip(read) {
         reader.warn_at_value(&read.keys.r#match.places, "path", folders.warning(rule));
         if let Some((first, second)) = rule.clashing_fields() {
             let message = format!(
-                "rule {:?} never matches: some backends take {first} and {second} for one field, so a request \
+                "rule {:?} never matches: some stores take {first} and {second} for one field, so a request \
                  with both is refused; keep one of them",
                 rule.name
             );
@@ -291,7 +296,10 @@ impl RuleKeys {
             path_from: None,
         };
         let about = (&self.places, self.action);
-        let fences = fences_of(reader, about, single, self.fences.take(), one)?;
+        let fences = match reader.passes(&self.places, &self.r#match.places, "methods") {
+            true => Vec::new(),
+            false => fences_of(reader, about, single, self.fences.take(), one)?,
+        };
         let path = self.r#match.path.clone().unwrap_or_else(Pattern::any);
         let fences = fences.into_iter().filter_map(|fence| fence.build(reader, &path));
         Some(ReadRule {
@@ -326,7 +334,8 @@ impl RuleKeys {
     pub(super) fn warn(&self, reader: &mut Reader, rule: &Rule, safe_methods: &[Placed<Box<str>>]) {
         let matches = &self.r#match;
         let is_safe = |method: &&Placed<Box<str>>| safe_methods.iter().any(|safe| safe.value == method.value);
-        for method in matches.methods.iter().flatten().filter(is_safe) {
+        let listed = matches.methods.iter().flatten().filter(|_| !rule.passes());
+        for method in listed.filter(is_safe) {
             let message = format!(
                 "{0}: {1} is a safe method, and methods has no effect on reads; if {1} writes here, remove it from \
                  the listener's safe_methods",

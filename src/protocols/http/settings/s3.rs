@@ -2,7 +2,7 @@
 
 use super::{Errors, HttpKeys};
 use crate::config::{AnyNumber, Form, Reader};
-use crate::decide::rules::{Domains, HostPattern, Paths, Rule};
+use crate::decide::rules::{AnyRule, Domains, HostPattern, Paths, Rule};
 use crate::{scalars, section};
 
 section! {
@@ -56,6 +56,16 @@ pub(super) fn imply(reader: &mut Reader, keys: &mut HttpKeys) {
     if !places.has("paths") {
         keys.paths = Paths::Lenient;
         reader.imply(places, "paths", "lenient");
+    }
+}
+
+/// A request to S3 can touch other objects than its path names, so none passes without a fence.
+pub(super) fn refuse_passing(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
+    let read = keys.rules.iter().flatten().filter(|_| keys.s3.is_some());
+    for (_, read) in rules.iter().zip(read).filter(|(rule, _)| rule.passes()) {
+        let message = "pass is not for a listener with the key s3, because one request can write other objects than its \
+             path names; give the rule a resource and missing: pass";
+        reader.problem_at_value(&read.keys.places, "action", message);
     }
 }
 

@@ -130,7 +130,7 @@ async fn ask_control<T>(
 ) -> Result<T, NotSent> {
     relay.meanwhile(question).await?.map_err(|error| {
         let listener = relay.env.listener();
-        paced!(warn, listener, %error, "the backend can't be asked about its commands");
+        paced!(warn, listener, %error, "the store can't be asked about its commands");
         error.refusal().into()
     })
 }

@@ -201,6 +201,7 @@ impl<const IS_LONG: bool> Batch<'_, '_, IS_LONG> {
             warnings.count_uncompared();
         }
         match claims.verdict() {
+            Verdict::Pass if self.profile.wants_fencing && claims.is_exempt() => return None,
             Verdict::Pass => {
                 gate.count_free(claims);
                 if self.may_share(Shared::Free) {

@@ -129,7 +129,7 @@ impl Judge {
         if let Some(write) = uncompared {
             warnings.passed(write, relay.env.peer.ip);
         }
-        if write && relay.profile.wants_fencing {
+        if relay.profile.wants_fencing && (write || self.notes.claims.is_exempt()) {
             report_write(relay, &self.notes.claims);
         }
         let kind = match may_block {

@@ -91,7 +91,7 @@ impl Record {
             }
             Learned::NotYet | Learned::Asked(_) => None,
             Learned::Never(why) => {
-                warn_once(relay, "the backend doesn't say who a connection is", why);
+                warn_once(relay, "the store doesn't say who a connection is", why);
                 None
             }
         };

@@ -59,16 +59,17 @@ pub(super) async fn decide<'a>(
     Ok(Decision::Answer(format!("+{answer}\r\n").into()))
 }
 
-/// A write with these claims passes. A client that has asked learns of the first one without a fence.
+/// A write or an exempt command with these claims passes. A client that has asked learns of the first write without a
+/// fence, and until then of each exempt command.
 pub(super) fn report_write(relay: &mut Relay<'_>, claims: &Claims) {
     match fencing(claims) {
         Fencing::Ok => {}
-        gap => push_fencing(relay, gap),
+        other => push_fencing(relay, other),
     }
 }
 
 fn push_fencing(relay: &mut Relay<'_>, fencing: Fencing) {
-    relay.profile.wants_fencing = fencing == Fencing::Ok;
+    relay.profile.wants_fencing = fencing.gap().is_none();
     let push = format!("{FENCING_PUSH}{}\r\n", fencing.word());
     relay.pending.push_own(push.into(), false);
     relay.give_own_answers();

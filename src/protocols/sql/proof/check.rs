@@ -283,7 +283,7 @@ impl SessionCheck {
                     paced!(
                         warn,
                         backend,
-                        "an old session is still alive at the backend: new holders wait until it has ended"
+                        "an old session is still alive at the store: new holders wait until it has ended"
                     );
                 }
                 Finding::Unprovable(why) if case.finding().as_ref() != Some(finding) => {
@@ -301,7 +301,7 @@ impl SessionCheck {
             tracing::info!(
                 backend,
                 sessions,
-                "the backend confirms that old sessions are gone: no raise waits for them"
+                "the store confirms that old sessions are gone: no raise waits for them"
             );
         }
     }

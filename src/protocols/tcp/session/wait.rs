@@ -171,7 +171,7 @@ impl Session<'_, '_> {
                 Ok(())
             }
             Late::Silent => {
-                let why = "the backend did not close its side within settle_after".into();
+                let why = "the store did not close its side within settle_after".into();
                 Err(Stop::Broken(Reason::UpstreamTimeout, why))
             }
             Late::Idle if self.still_reads() => Ok(()),

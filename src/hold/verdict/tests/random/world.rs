@@ -208,6 +208,15 @@ impl World {
         match client.waiting.pop_front() {
             None => {}
             Some(Step::Read) => {
+                // The first read stays the job's evidence.
+                if self
+                    .job
+                    .events
+                    .iter()
+                    .any(|event| matches!(event, Event::PathExists))
+                {
+                    self.job.note(Event::Exempt);
+                }
                 self.job.note(Event::AnswerBegan);
                 self.job.note(Event::PathExists);
                 self.job.answer(Outcome::Done);

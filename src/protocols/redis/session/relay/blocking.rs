@@ -22,7 +22,7 @@ impl<'a> Relay<'a> {
         let Some(Some(id)) = self.server.state.client_id else {
             paced!(
                 info,
-                "a blocking command can't be ended: the backend does not report the connection's client ID"
+                "a blocking command can't be ended: the store does not report the connection's client ID"
             );
             return Err(End::Lost(Reason::UpstreamFailed));
         };

@@ -191,7 +191,7 @@ impl<'a> Relay<'a> {
             }
             Some(Sent::Cut(cut)) => self.cut_next(cut),
             Some(Sent::Broken(error)) => {
-                tracing::debug!(%error, "no more commands can be sent to the backend");
+                tracing::debug!(%error, "no more commands can be sent to the store");
                 // It may have sent replies before that, so reading goes on until the end.
                 self.server.drop_requests();
                 self.is_ending = true;

@@ -101,7 +101,7 @@ impl<'a> Relay<'a> {
             // Its flight is not fenced, so it can simply be dropped.
             Ok(Reply::Replication) => drop(self.pending.pop()),
             Err(error) => {
-                paced!(warn, %error, "the backend's reply can't be read");
+                paced!(warn, %error, "the store's reply can't be read");
                 return Err(End::Lost(Reason::UpstreamFailed));
             }
         }
@@ -188,7 +188,7 @@ impl<'a> Relay<'a> {
                 paced!(
                     warn,
                     listener,
-                    "the backend refuses upstream.credentials after RESET; the connection ends"
+                    "the store refuses upstream.credentials after RESET; the connection ends"
                 );
                 self.is_ending = true;
             }
@@ -305,7 +305,7 @@ fn check_transaction(reply: &PendingReply<'_>, frame: &Frame) -> Result<(), End>
     }
     paced!(
         warn,
-        "the backend and the gate disagree on whether a command is a part of a transaction"
+        "the store and the gate disagree on whether a command is a part of a transaction"
     );
     Err(End::Lost(Reason::UpstreamFailed))
 }

@@ -127,7 +127,7 @@ impl<'a> Relay<'a> {
             paced!(
                 warn,
                 listener,
-                "the backend has refused EXEC, and may still have its transaction"
+                "the store has refused EXEC, and may still have its transaction"
             );
             return Err(End::Lost(Reason::UpstreamFailed));
         }

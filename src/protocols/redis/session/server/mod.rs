@@ -399,7 +399,7 @@ impl Server {
 }
 
 impl ConnectionState {
-    /// `RESET`. The connection keeps its number.
+    /// `RESET`. The connection keeps its token.
     pub fn reset(&mut self) {
         *self = ConnectionState {
             client_id: self.client_id,

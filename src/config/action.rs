@@ -1,0 +1,78 @@
+//! The key `action` of a rule for HTTP or Redis, which can also be `pass`.
+//!
+//! [`Action`] is released, and can't grow. So a rule that passes is one with [`Action::Fence`] and without a fence.
+
+use super::key::Kind;
+use super::reader::{Item, Places, Reader};
+use super::rule::{ReadRule, refuse_keys_of_fences};
+use super::shape::Shape;
+use super::warnings::EARLIER_RULES_MAX;
+use crate::decide::rules::{Action, AnyRule, earlier_overlaps};
+
+/// Reads `fence`, `deny` or `pass`. [`Reader::passes`] tells the last one from the first.
+#[derive(Debug)]
+pub struct ActionOrPass;
+
+impl Kind for ActionOrPass {
+    type Value = Action;
+
+    fn shape() -> Shape {
+        Shape::Words(WORDS.map(|(word, _)| word).into())
+    }
+
+    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Action> {
+        let action = reader.choose(item, &WORDS)?;
+        reader.last_rule_passes = action.is_none();
+        Some(action.unwrap_or(Action::Fence))
+    }
+}
+
+impl Reader {
+    /// For the `check` of a rule with [`ActionOrPass`]: whether it has `action: pass`. Such a rule must have the key `list`
+    /// in its `match`.
+    pub(crate) fn passes(&mut self, rule: &Places, matches: &Places, list: &str) -> bool {
+        if !(self.last_rule_passes && rule.has("action")) {
+            return false;
+        }
+        refuse_keys_of_fences(self, rule, "pass");
+        if !matches.has(list) {
+            let message = format!("pass takes only the {list} that the rule lists; add {list} to its match");
+            self.problem_at_value(rule, "action", &message);
+        }
+        true
+    }
+}
+
+/// Warns of each rule that loses a method or a command to an earlier one with `action: pass`. `hidden` gets the earlier
+/// rule and the later one, and names that method or command.
+pub(crate) fn warn_of_hidden<K, F, R: AnyRule>(
+    reader: &mut Reader,
+    read: &[ReadRule<K, F>],
+    rules: &[R],
+    hidden: impl Fn(&R, &R) -> Option<String>,
+) {
+    if !rules.iter().any(AnyRule::passes) {
+        return;
+    }
+    for (rule, earlier) in rules.iter().zip(earlier_overlaps(rules, EARLIER_RULES_MAX)) {
+        let passing = earlier.iter().filter(|first| first.passes() && !rule.passes());
+        // `build_rules` warns of a rule that one rule covers.
+        let mut found = passing
+            .filter(|first| !first.covers(rule))
+            .filter_map(|first| Some((first, hidden(first, rule)?)));
+        if let Some((first, what)) = found.next() {
+            let message = format!(
+                "rule {:?} has action: pass, and hides rule {:?} for each {what}; narrow its match, or let the later rule \
+                 list what it takes",
+                first.name, rule.name
+            );
+            reader.warn(read[first.index].terms.places.at, message);
+        }
+    }
+}
+
+const WORDS: [(&str, Option<Action>); 3] = [
+    ("fence", Some(Action::Fence)),
+    ("deny", Some(Action::Deny)),
+    ("pass", None),
+];

@@ -1,0 +1,57 @@
+//! Writes whose clients have left, and whose answers have not ended. New holders still wait for them (S8), so operators
+//! need their names.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+/// All such writes of one keeper, the oldest first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AbandonedWrites(Arc<Mutex<BTreeMap<u64, Write>>>);
+
+#[derive(Debug)]
+struct Write {
+    resources: Vec<String>,
+    /// The request and the cure, for operators.
+    description: String,
+}
+
+/// The write is in the list until this is dropped.
+#[derive(Debug)]
+pub(crate) struct AbandonedWrite {
+    list: AbandonedWrites,
+    number: u64,
+}
+
+impl AbandonedWrites {
+    pub(crate) fn add(&self, resources: Vec<String>, description: String) -> AbandonedWrite {
+        let mut all = self.0.lock();
+        let number = all.last_key_value().map_or(0, |(last, _)| last + 1);
+        all.insert(
+            number,
+            Write {
+                resources,
+                description,
+            },
+        );
+        AbandonedWrite {
+            list: self.clone(),
+            number,
+        }
+    }
+
+    /// The description of the oldest one on this resource.
+    pub(super) fn oldest_on(&self, resource: &str) -> Option<String> {
+        let all = self.0.lock();
+        let mut writes = all.values();
+        let found = writes.find(|write| write.resources.iter().any(|name| name == resource));
+        found.map(|write| write.description.clone())
+    }
+}
+
+impl Drop for AbandonedWrite {
+    fn drop(&mut self) {
+        self.list.0.lock().remove(&self.number);
+    }
+}

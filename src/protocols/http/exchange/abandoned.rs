@@ -1,0 +1,55 @@
+//! A fenced write whose client has left. The store may still be working on it, so the gate goes on waiting for the
+//! answer's end. A feed by POST has no end, and only an operator can know that it changes nothing.
+
+use std::time::Instant;
+
+use super::super::side::ClientSide;
+use super::Exchange;
+use crate::observe::paced;
+
+impl<S: ClientSide> Exchange<'_, '_, S> {
+    /// Whether new holders wait for this answer, and its client was still there at the last look.
+    pub(super) fn may_be_abandoned(&self) -> bool {
+        self.is_sent
+            && self.abandoned.is_none()
+            && self
+                .flight
+                .as_ref()
+                .is_some_and(|flight| flight.is_fenced_write())
+    }
+
+    /// Names the write in the log and for `fences show`, if its client has left.
+    #[cold]
+    pub(super) fn look_for_client(&mut self) {
+        self.client_seen_at = Instant::now();
+        if !self.client_gone && !self.side.has_ended() {
+            return;
+        }
+        let (about, listener) = (&self.about, &*self.gate.listener.name);
+        let (method, path) = (about.line.method(), about.line.path());
+        let cure = match self.gate.settings.keys.s3 {
+            Some(_) => END_IT.to_owned(),
+            None => format!("{END_IT}. If such requests change no data, give them a rule with action: pass"),
+        };
+        let claims = about.names.claims.enforced();
+        let resources: Vec<String> = claims.map(|claim| claim.resource.to_owned()).collect();
+        paced!(
+            warn,
+            listener,
+            rule = about.rule.map(|rule| &*rule.name),
+            resource = resources.first().map(String::as_str),
+            method,
+            path,
+            "the client of a write has left, and new holders wait until its answer ends: {cure}"
+        );
+        let description = format!(
+            "the answer to {} {} at the listener {listener}, whose client has left: {cure}",
+            method.unwrap_or_default(),
+            path.unwrap_or_default()
+        );
+        let keeper = self.gate.current_keeper.get();
+        self.abandoned = Some(Box::new(keeper.abandoned.add(resources, description)));
+    }
+}
+
+const END_IT: &str = "end that request at the store, or restart the gate";
