@@ -36,7 +36,7 @@ pub(super) struct Arguments {
     /// The job has no password and no keys. A store that asks for them then counts as closed.
     #[arg(long)]
     anonymous: bool,
-    /// An HTTP store takes no PUT of a file, as git or a search engine. Claims are then enough for `verified`.
+    /// An HTTP store takes no PUT of a file, as git or a search engine, or the job writes only the URL's very path. Claims are then enough for `verified`.
     #[arg(long)]
     accept_claims: bool,
     /// Raise the marks without a question, even if the gate doesn't know that this lock guards them.
@@ -56,10 +56,15 @@ pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
         prefix: &arguments.prefix,
         guards: &arguments.guard,
         locks: &options.locks.iter().map(without_login).collect::<String>(),
+        accepts_claims: arguments.accept_claims,
     };
     let places = runtime.block_on(find(&trial, &search));
     let places = places.map_err(|error| Failed::wrong(error.to_string()))?;
-    for store in places.iter().filter_map(|place| place.store.as_ref()) {
+    for store in places
+        .iter()
+        .filter(|place| !place.is_exact())
+        .filter_map(|place| place.store.as_ref())
+    {
         let address = plain(&store.first().address());
         eprintln!("verify tries a harmless write directly at {address}, as `fencegate bypass` does.");
     }
@@ -124,6 +129,7 @@ fn announce(run: &Verification<'_>) -> bool {
         let shown = plain(&place.shown());
         match &place.object {
             Some(object) => eprintln!("At {shown}, it writes and removes {}.", plain(object)),
+            None if place.is_exact() => eprintln!("At {shown}, it sends only claims, and writes nothing."),
             None => eprintln!("At {shown}, it sends no payload."),
         }
         for resource in place.resources() {

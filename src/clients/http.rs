@@ -138,6 +138,11 @@ pub(crate) fn s3_code(answer: &Response<Bytes>) -> Option<&str> {
     xml_element(answer, "Code").filter(|code| code.len() <= 64)
 }
 
+/// The bucket that an S3 error names.
+pub(crate) fn s3_bucket(answer: &Response<Bytes>) -> Option<&str> {
+    xml_element(answer, "BucketName").filter(|name| !name.is_empty())
+}
+
 /// `None` if the answer is the store's own. The detail is in a field, in JSON, or in an error of S3.
 pub(crate) fn refusal_in(answer: &Response<Bytes>) -> Option<Refusal> {
     let reason = field(answer, "fencegate-reason")?;

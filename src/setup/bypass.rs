@@ -7,6 +7,15 @@ use crate::clients::ClientError;
 use crate::endpoint::{Endpoint, UrlError};
 use crate::locks::random_id;
 
+/// For a place at which no write is harmless. Only a server that can't be reached is known to be closed.
+pub(super) async fn without_write(server: &Endpoint, job: Job<'_>) -> Verdict {
+    let name = String::new();
+    let verdict = Probe { server, name, job }.unreachable().await;
+    verdict.unwrap_or(Verdict::Unknown(
+        "this host can connect, and verify writes nothing at an exact path. Lock the store down by its network".into(),
+    ))
+}
+
 /// Tries one server.
 pub(crate) async fn attempt(
     server: &Endpoint,

@@ -15,8 +15,9 @@ pub(crate) struct Place {
     pub(super) prefix: String,
     /// The name of the scratch file, key or table, with the prefix.
     pub(super) name: String,
-    /// What a question to a gate names: the encoded path of the scratch file, the scratch key, or the database.
+    /// What a question to a gate names: the encoded path of the scratch file or the exact path, the scratch key, or the database.
     pub(super) subject: String,
+    pub(crate) extent: Extent,
     /// The scratch object in words. `None` if no payload is sent.
     pub(crate) object: Option<String>,
     /// The resource that `verify` names, where the rule leaves that to each transaction.
@@ -26,6 +27,17 @@ pub(crate) struct Place {
     /// The first one gets the second token.
     pub(super) gates: Vec<Gate>,
     pub(crate) store: Option<Servers>,
+}
+
+/// What the rules fence at the path of an HTTP gate's URL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// The scratch object stands for the job's data.
+    Below,
+    /// A rule fences this very path, and writes below it pass. That is a mistake if the path is a folder.
+    Unclear,
+    /// Only this very path. It has real data, so it gets claims and no write.
+    Exact,
 }
 
 #[derive(Clone)]
@@ -69,6 +81,10 @@ impl Place {
         all
     }
 
+    pub(crate) fn is_exact(&self) -> bool {
+        self.extent == Extent::Exact
+    }
+
     pub(super) fn is_s3(&self) -> bool {
         self.gates[0].report().is_some_and(|report| report.knows_s3)
     }
@@ -101,9 +117,9 @@ impl Gate {
         self.report()?.per_transaction.as_ref()
     }
 
-    pub async fn ask(&self, name: &str, deletes: bool) -> Result<Report, NoReport> {
+    pub async fn ask(&self, name: &str, method: &str) -> Result<Report, NoReport> {
         let host = self.host.as_deref();
-        Question { name, deletes, host }.ask_as_job(&self.url).await
+        Question { name, method, host }.ask_as_job(&self.url).await
     }
 
     /// A local port, as a job under `hold` has one.

@@ -237,10 +237,36 @@ def election():
     guide.save(GATE, "indexer")
     guide.run(GATE, "chmod")
     guide.run(GATE, "etcdctl del")
-    assert "its number is 2\n" in (LOGS / "all").read_text()
+    assert "its token is 2\n" in (LOGS / "all").read_text()
     guide.run(GATE, "Fencing-Token")
     _, first, second = guide.background
     assert first.wait(PATIENCE) == 76 and second.poll() is None
+    guide.assert_all_used()
+
+
+def own_api():
+    guide = Guide("docs/own-api.md")
+    shutil.copy(ROOT / "examples/api/shop.py", DATA / "gate")
+    guide.save(GATE, "fence.yaml")
+    for part in ["fencegate explain", "shop.py &", "ORDER=", "fencegate verify"]:
+        guide.run(GATE, part)
+    assert "order/7" in sh(GATE, "etcdctl get --prefix /fencegate/shop/")
+
+    def under(lock, request):
+        job = f"curl -sS --fail-with-body {request}"
+        return attempt(GATE, f"fencegate hold --lock etcd://127.0.0.1:2379 --name {lock} --via API=http://127.0.0.1:8080 -- sh -c {shlex.quote(job)}").stdout
+
+    refund = """-H 'X-Order: 7' -d '{"order": 7}' $API/refunds"""
+    assert "unmatched-write" in under("order/7", refund)
+    sh(GATE, "cat >> fence.yaml && fencegate reload", textwrap.indent(guide.text("name: refund"), " " * 6))
+    for lock, request, path in [
+        ("order/7", "-H 'X-Order: 7' -X POST $API/payments", "/orders/7"),
+        ("order/7", refund, "/orders/7.json"),
+        ("stock", "-d 5 $API/stock?sku=red+cap", "/stock?sku=red%20cap"),
+    ]:
+        assert under(lock, request) == '"ok"\n' and "wrong-lock" in under("order/8", request)
+        assert "stale-token" in sh(GATE, f"curl -X PUT -H 'Fencing-Token: 2' http://127.0.0.1:8080{path}")
+    assert sh(GATE, "curl http://127.0.0.1:8080/orders/7") == '"refunded"\n'
     guide.assert_all_used()
 
 
@@ -336,4 +362,4 @@ def start_etcd(host=GATE):
 
 
 if __name__ == "__main__":
-    main(readme, concepts, only_the_lock, cron_job, pools, election, data_lake, lock_down, going_live, restored_lock_service)
+    main(readme, concepts, only_the_lock, cron_job, pools, election, own_api, data_lake, lock_down, going_live, restored_lock_service)

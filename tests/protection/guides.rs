@@ -36,6 +36,11 @@ fn a_leader_that_misses_the_end_of_its_term_is_replaced() {
 }
 
 #[test]
+fn an_own_api_is_fenced_by_path_query_and_header() {
+    follow("own_api", &[]);
+}
+
+#[test]
 fn a_job_in_a_lake_writes_only_its_own_tables() {
     follow("data_lake", &[MINIO, "awscli/bin/aws"]);
 }

@@ -152,6 +152,8 @@ def oracle():
     for _ in range(2):
         sh(GATE, admin, steps.lines(""))
     sh(JOB1, f"{steps.hold}; ! {job} -h store -e ''")
+    sh(GATE, admin, "ALTER USER job IDENTIFIED BY 'for-the-locked-account'")
+    assert "has no effect" in sh(GATE, admin, "\n".join(indented(sh(GATE, "fencegate lock-down"))))
     sh(GATE, admin, way_back())
     sh(JOB1, job + " -h store", "TABLE seen")
 

@@ -71,7 +71,6 @@ def postgres_and_bucket():
     refuses("--name nightly postgres://job@store/own", "for this lock already")
     refuses("--name nightly --jobs job2 postgres://job@store/second", "without the host")
     as_user("other")
-    refuses(words + f"postgres://other@{STORE.address}/own", "share the database own")
     for place in ["", "reports", "reports/job/inner"]:
         refuses(words + f"http://{STORE.address}:9000/{place}", "fences it for the lock nightly")
     second = add(words + "postgres://other@store/billing http://store:9000/reports/other")
@@ -125,7 +124,7 @@ def mariadb_and_redis():
 
     words = "--name billing --jobs job2 "
     refuses(words + "mysql://other@store/billing redis://other@store/3", "because of FLUSHALL")
-    refuses(words + "mysql://greedy@store/second", "share the database second")
+    refuses(words + "mysql://job@store/second", "share the account job")
     refuses(words + "mysql://greedy@store/greed", "may write there too")
     refuses("--name nightly redis://job@store/2", "already")
     second = add(words + "mysql://other@store/billing")

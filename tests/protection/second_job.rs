@@ -18,6 +18,17 @@ fn a_second_job_gets_nothing_that_the_first_one_can_write() {
     on_several_hosts("second_job.py", "mariadb_and_redis");
 }
 
+#[test]
+fn two_jobs_with_their_own_accounts_share_a_database_of_postgres() {
+    on_several_hosts("shared_database.py", "postgres");
+}
+
+#[test]
+#[ignore = "repeats the last scene with a slower server"]
+fn two_jobs_with_their_own_accounts_share_a_database_of_mariadb() {
+    on_several_hosts("shared_database.py", "mariadb");
+}
+
 const LISTENER: &str = "name: u1, bind: '127.0.0.1:1', upstream: { url: 'http://127.0.0.1:2' }, \
     rules: [{ name: a, match: { path: '/a/{*rest}' }, resource: a, token: { header: T } }]";
 

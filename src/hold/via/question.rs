@@ -24,7 +24,8 @@ use crate::wire::report::{
 pub(crate) struct Question<'q> {
     /// An encoded path, a key, or a database. Plain TCP has the resource of its URL.
     pub(crate) name: &'q str,
-    pub(crate) deletes: bool,
+    /// Redis knows only `PUT` and `DELETE`. Other protocols than HTTP ignore it.
+    pub(crate) method: &'q str,
     /// For HTTP, if it is not the gate's name.
     pub(crate) host: Option<&'q str>,
 }
@@ -106,7 +107,7 @@ impl<'q> Question<'q> {
     pub(crate) fn about(name: &'q str) -> Self {
         Question {
             name,
-            deletes: false,
+            method: "PUT",
             host: None,
         }
     }
@@ -181,7 +182,7 @@ impl<'q> Question<'q> {
             method: "HEAD",
             host: self.host.unwrap_or(gate.host()),
             target: self.name,
-            fields: &[(QUESTION_FIELD, if self.deletes { "DELETE" } else { "PUT" })],
+            fields: &[(QUESTION_FIELD, self.method)],
         };
         let stream = connect(gate).await?;
         let answer = login.ask(stream, head, b"").await?;
@@ -203,7 +204,7 @@ impl<'q> Question<'q> {
             let auth = ["AUTH", login.user.as_deref().unwrap_or("default"), &password];
             let _refused_later = connection.ask(&auth.map(str::as_bytes)).await;
         }
-        let command = if self.deletes { "del" } else { "set" };
+        let command = if self.method == "DELETE" { "del" } else { "set" };
         let words = ["FENCE", "REPORT", "WRITE", command, self.name].map(str::as_bytes);
         match connection.ask(&words).await.map_err(ClientError::from) {
             Ok(reply) => match reply.error() {

@@ -126,14 +126,6 @@ pub(super) async fn read_both_ways(way: &TrialRead, port: &OwnPort) -> Result<An
     })
 }
 
-/// The field `Server` of the store's answers.
-pub(super) async fn server_at(url: &Endpoint) -> io::Result<String> {
-    let place = Location::without_login(url).await;
-    let place =
-        place.map_err(|error| io::Error::other(format!("{} can't be asked: {error}", url.address())))?;
-    Ok(place.server().to_owned())
-}
-
 /// The status, and the code of an error of S3.
 pub(super) fn in_short(answer: &Response<Bytes>) -> String {
     let code = s3_code(answer).map(|code| format!(" ({code})"));
@@ -141,6 +133,12 @@ pub(super) fn in_short(answer: &Response<Bytes>) -> String {
 }
 
 impl<'u> Location<'u> {
+    /// For a store of the file, whose job's login is unknown.
+    pub(super) async fn as_stranger(url: &'u Endpoint) -> io::Result<Location<'u>> {
+        let place = Location::without_login(url).await;
+        place.map_err(|error| io::Error::other(format!("{} can't be asked: {error}", url.address())))
+    }
+
     async fn without_login(url: &'u Endpoint) -> io::Result<Location<'u>> {
         let mut place = Location {
             url,
@@ -181,6 +179,17 @@ impl<'u> Location<'u> {
     pub(super) async fn ask(&self, login: &Login, method: &str, file: &str) -> io::Result<Response<Bytes>> {
         self.send(connect(self.url).await?, self.url.host(), login, method, file)
             .await
+    }
+
+    /// A read of this target at the server, outside the place.
+    pub(super) async fn get(&self, login: &Login, target: &str) -> io::Result<Response<Bytes>> {
+        let head = Head {
+            method: "GET",
+            host: self.url.host(),
+            target,
+            fields: &[],
+        };
+        login.ask(connect(self.url).await?, head, b"").await
     }
 
     async fn send(

@@ -20,6 +20,7 @@ use std::io;
 
 use async_trait::async_trait;
 
+pub(super) use self::http::WRITES;
 use self::request::Request;
 use self::step::Step;
 use super::draft::existing::Listener;
@@ -170,8 +171,8 @@ pub(super) enum Created {
     Object,
     /// The gate has taken the token. The text says why there is no object.
     Nothing(&'static str),
-    /// The store has answered the PUT with this status, and the gate has granted claims in its place.
-    Claim(hyper::StatusCode),
+    /// The gate has granted claims in place of a PUT. The store has answered one with this status, unless the path is exact.
+    Claim(Option<hyper::StatusCode>),
 }
 
 /// A client without a password and without a certificate. It sends no token, and changes nothing.

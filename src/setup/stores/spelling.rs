@@ -15,7 +15,7 @@ pub(super) async fn check(
 ) -> Result<Outcome, ClientError> {
     for gate in &place.gates {
         for (spelling, cure) in spellings {
-            let report = match gate.ask(spelling, false).await {
+            let report = match gate.ask(spelling, "PUT").await {
                 Ok(report) => report,
                 Err(why) => return Ok(Outcome::Unknown(why.to_string())),
             };

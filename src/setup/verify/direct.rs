@@ -24,7 +24,10 @@ pub(super) async fn check(
     let mut tries = Vec::new();
     for server in &servers.each {
         let server = &with_login(server, place.url()).with_place(&place.path);
-        let verdict = bypass::attempt(server, job, warnings).await;
+        let verdict = match place.is_exact() {
+            true => Ok(bypass::without_write(server, job).await),
+            false => bypass::attempt(server, job, warnings).await,
+        };
         let mut verdict = verdict.unwrap_or_else(|error| Verdict::Unknown(error.to_string()));
         // A mistyped login in `--store` is refused too. That of the gate's URL is known to work.
         if is_strict

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::own_resource;
+use super::{exact, own_resource};
 use crate::base::percent::encoded_path;
 use crate::clients::aws;
 use crate::endpoint::{Endpoint, Reading, UrlError};
@@ -10,7 +10,7 @@ use crate::hold::{NoReport, Trial};
 use crate::locks::random_id;
 use crate::report::Report;
 use crate::setup::guard::NamedGuard;
-use crate::setup::place::{Gate, Place, Servers};
+use crate::setup::place::{Extent, Gate, Place, Servers};
 use crate::setup::stores::{self, Data};
 
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +34,7 @@ pub(crate) struct Search<'s> {
     pub guards: &'s [NamedGuard],
     /// The locks with their services, without passwords.
     pub locks: &'s str,
+    pub accepts_claims: bool,
 }
 
 /// A gate in the arguments.
@@ -42,6 +43,8 @@ struct Named<'n> {
     /// The job's name for the store, under `--catch`.
     host: Option<String>,
     path: String,
+    /// The encoded path as the URL has it, with its query.
+    target: String,
 }
 
 pub(crate) async fn find(trial: &Trial<'_>, search: &Search<'_>) -> Result<Vec<Place>, WrongPlaces> {
@@ -65,10 +68,12 @@ pub(crate) async fn find(trial: &Trial<'_>, search: &Search<'_>) -> Result<Vec<P
             ""
         };
         let asked = named.ask(&named.path, prefix, &id, &own).await;
+        let asked = exact::narrow(asked, &named.target, search.accepts_claims).await;
         for store in stores_of(&asked, &stores, &places, &all).await {
             let mut place = match store.map(path_of) {
                 Some(path) if named.path.is_empty() && !path.is_empty() => {
-                    named.ask(&path, prefix, &id, &own).await
+                    let asked = named.ask(&path, prefix, &id, &own).await;
+                    exact::narrow(asked, &encoded_path(&path), search.accepts_claims).await
                 }
                 _ => asked.clone(),
             };
@@ -109,7 +114,13 @@ fn named_gates<'t>(trial: &'t Trial<'_>) -> Vec<Named<'t>> {
     let mut all = Vec::new();
     for (url, host) in trial.gates() {
         let path = url.login().place;
-        all.push(Named { url, host, path });
+        let target = format!("/{}", url.resource());
+        all.push(Named {
+            url,
+            host,
+            path,
+            target,
+        });
     }
     for url in trial.claims() {
         let mut path = url.login().place;
@@ -118,12 +129,14 @@ fn named_gates<'t>(trial: &'t Trial<'_>) -> Vec<Named<'t>> {
         }
         let covers =
             |named: &&mut Named<'_>| named.url.address() == url.address() && path.starts_with(&named.path);
+        let target = format!("/{}", url.resource());
         match all.iter_mut().find(covers) {
-            Some(named) => named.path = path,
+            Some(named) => (named.path, named.target) = (path, target),
             None => all.push(Named {
                 url,
                 host: None,
                 path,
+                target,
             }),
         }
     }
@@ -177,6 +190,7 @@ impl Named<'_> {
             prefix: prefix.to_owned(),
             name,
             subject,
+            extent: Extent::Below,
             object,
             own_resource: own.to_owned(),
             guards: Vec::new(),
@@ -205,9 +219,9 @@ impl Named<'_> {
 }
 
 async fn reports(gate: &Gate, subject: &str) -> Result<[Report; 2], NoReport> {
-    let write = gate.ask(subject, false).await?;
+    let write = gate.ask(subject, "PUT").await?;
     Ok(match data(&gate.url) {
-        Data::Files | Data::Keys => [write, gate.ask(subject, true).await?],
+        Data::Files | Data::Keys => [write, gate.ask(subject, "DELETE").await?],
         Data::Tables | Data::Unknown => [write.clone(), write],
     })
 }
@@ -255,6 +269,7 @@ fn is_same(known: &Place, other: &Place) -> bool {
     let reports = known.gates[0].report().zip(other.gates[0].report());
     known.url().protocol == other.url().protocol
         && known.path == other.path
+        && (!known.is_exact() || known.subject == other.subject)
         && other.store.as_ref().is_none_or(|store| has(known, store))
         && reports.is_some_and(|(one, two)| {
             names(one) == names(two) || one.servers.iter().any(|id| two.servers.contains(id))

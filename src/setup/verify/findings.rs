@@ -27,7 +27,7 @@ pub(crate) struct Findings<'p> {
     pub(super) has_upstream: bool,
     /// The scratch object, if it could not be removed.
     pub left: Option<String>,
-    /// The store took no scratch file, so claims stood in for the writes.
+    /// Claims stood in for the writes, because the path is exact or the store took no scratch file.
     pub is_by_claims: bool,
 }
 
@@ -39,7 +39,7 @@ pub(crate) enum Conclusion {
     NoLateWrite,
     /// Each gate refuses a late write, but this check was asked for, and has no result.
     Incomplete(Check),
-    /// A store took no scratch file. It may be read-only, so only the user can say that claims are enough.
+    /// Claims stood in for writes. A store that took no scratch file may be read-only, so only the user can accept that.
     ByClaims {
         is_accepted: bool,
     },
@@ -129,7 +129,8 @@ impl Conclusion {
                 Conclusion::Incomplete(check)
             }
             0 if all.iter().any(|one| one.is_by_claims) => Conclusion::ByClaims {
-                is_accepted: accepts_claims,
+                is_accepted: accepts_claims
+                    || all.iter().all(|one| !one.is_by_claims || one.place.is_exact()),
             },
             0 if all.iter().all(|one| one.is_shown(Check::DirectWrite)) => Conclusion::Closed,
             0 => Conclusion::Fenced,

@@ -3,14 +3,18 @@
 use crate::clients::in_time;
 use crate::report::{Proof, Report};
 use crate::setup::outcome::Outcome;
-use crate::setup::place::Place;
+use crate::setup::place::{Extent, Place};
 use crate::setup::stores::{self, Data};
+use crate::wire::report::Fencing;
 
 /// Whether each address is a gate, and fences the place for these locks.
 pub(super) fn check_rules(place: &Place, locks: &[String]) -> Outcome {
     let data = stores::of(place.url()).profile().data;
     let hint = match data {
         Data::Keys => ". --prefix names the beginning of the job's keys",
+        _ if place.extent == Extent::Unclear => {
+            ". A rule fences only this very path. If the job writes nothing below it, add --accept-claims"
+        }
         _ if place.path.is_empty() => ". Name the job's folder, bucket or database in the URL",
         _ => "",
     };
@@ -21,6 +25,7 @@ pub(super) fn check_rules(place: &Place, locks: &[String]) -> Outcome {
             Ok([_, removal]) if let Some(why) = removal.fencing.gap() => {
                 format!("a removal passes without a fence: {why}")
             }
+            Ok([_, removal]) if removal.fencing == Fencing::Exempt => EXEMPT.into(),
             Ok(_) if place.path.is_empty() && data == Data::Tables => {
                 format!("the place is unknown{hint}")
             }
@@ -40,7 +45,15 @@ pub(super) fn check_rules(place: &Place, locks: &[String]) -> Outcome {
         true => ". But writes without a token can pass; missing: deny stops them",
         false => "",
     };
-    Outcome::Shown(format!("a rule enforces the fence of {}{gap}", names.join(", ")))
+    let extent = if place.is_exact() {
+        " at this very path, and not below it"
+    } else {
+        ""
+    };
+    Outcome::Shown(format!(
+        "a rule enforces the fence of {}{extent}{gap}",
+        names.join(", ")
+    ))
 }
 
 fn objection(report: &Report, locks: &[String]) -> Option<String> {
@@ -56,6 +69,9 @@ fn objection(report: &Report, locks: &[String]) -> Option<String> {
     }
     if let Some(why) = report.fencing.gap() {
         return Some(format!("a write passes without a fence: {why}{nearest}"));
+    }
+    if report.fencing == Fencing::Exempt {
+        return Some(EXEMPT.into());
     }
     report.resources.iter().find_map(|resource| {
         let lock = resource.lock.as_ref().filter(|lock| !locks.is_empty() && !locks.contains(lock))?;
@@ -79,3 +95,5 @@ pub(super) async fn check_proof(place: &Place) -> Outcome {
     }
     Outcome::worst(tries)
 }
+
+const EXEMPT: &str = "a rule with action: pass lets a write here pass without a fence; name a place that has one, or narrow that rule";

@@ -5,6 +5,7 @@
 //! a login (`strangers.rs`), and the store directly (`rights.rs`, `direct.rs`).
 
 mod direct;
+mod exact;
 mod find;
 mod findings;
 mod gates;

@@ -85,7 +85,13 @@ impl<'w> Writes<'w> {
         match created {
             Created::Object => self.with_data(seen).await,
             Created::Nothing(why) => Outcome::Shown(format!("{seen}. {why}")),
-            Created::Claim(status) => {
+            Created::Claim(None) => {
+                self.is_by_claims = true;
+                Outcome::Shown(format!(
+                    "by claims, {seen}. The path has real data, so nothing was written"
+                ))
+            }
+            Created::Claim(Some(status)) => {
                 self.is_by_claims = true;
                 Outcome::Shown(format!(
                     "by claims, {seen}. The store answers the scratch PUT with {status}, so nothing shows that the job may \
@@ -163,7 +169,7 @@ fn not_created(token: &str, error: &ClientError) -> Outcome {
             return Outcome::Unknown(format!("{error}. Try again later"));
         }
         Some(Reason::StaleToken) => {
-            ". Is this the job's own lock? If its numbers have begun anew, see `fencegate fences --help`"
+            ". Is this the job's own lock? If its tokens have begun anew, see `fencegate fences --help`"
         }
         Some(Reason::MissingToken | Reason::MalformedToken) => {
             ". Correct the rule's token and its format, or give --header"

@@ -13,7 +13,7 @@ use crate::clients::{ClientError, Rejection};
 use crate::hold::Token;
 use crate::report::Report;
 use crate::setup::place::Gate;
-use crate::wire::report::{QUESTION_FIELD, REPORT_FIELD};
+use crate::wire::report::{Fencing, QUESTION_FIELD, REPORT_FIELD};
 
 /// Whether claims may stand in for a PUT that got this status. S3 and WebDAV do take files, so there it is a fault.
 ///
@@ -58,7 +58,7 @@ pub(super) async fn try_late(file: &mut File<'_>, gate: &Gate, token: &Token) ->
     last
 }
 
-/// The methods that the gate doesn't refuse anyway. Each must have the resources of the PUT, because the user has
+/// The methods that the gate neither refuses anyway nor exempts. Each must have the resources of the first report, because the user has
 /// confirmed only these.
 async fn fenced_methods(file: &mut File<'_>, gate: &Gate) -> Result<Vec<&'static str>, ClientError> {
     let mut fenced = Vec::new();
@@ -66,7 +66,7 @@ async fn fenced_methods(file: &mut File<'_>, gate: &Gate) -> Result<Vec<&'static
         let answer = file.head(gate, None, (QUESTION_FIELD, method)).await?;
         let report = field(&answer, REPORT_FIELD).and_then(Report::read);
         let report = report.ok_or_else(|| unfit(method, "gets no report from the gate"))?;
-        if report.refusal.is_some() {
+        if report.refusal.is_some() || report.fencing == Fencing::Exempt {
             continue;
         }
         if let Some(why) = report.fencing.gap() {
@@ -75,7 +75,7 @@ async fn fenced_methods(file: &mut File<'_>, gate: &Gate) -> Result<Vec<&'static
         if Some(names(&report)) != gate.report().map(names) {
             return Err(unfit(
                 method,
-                "has other resources than a PUT; give both one rule",
+                "has other resources than the other writes; give all one rule",
             ));
         }
         fenced.push(method);
@@ -95,10 +95,10 @@ fn names(report: &Report) -> Vec<&str> {
 fn unfit(method: &str, why: &str) -> ClientError {
     ClientError::Rejected {
         kind: Rejection::Other,
-        message: format!("the store takes no scratch file, and a {method} {why}"),
+        message: format!("no scratch file can be written, and a {method} {why}"),
     }
 }
 
-const WRITES: [&str; 4] = ["PUT", "POST", "PATCH", "DELETE"];
+pub(in crate::setup) const WRITES: [&str; 4] = ["PUT", "POST", "PATCH", "DELETE"];
 /// How stores say that they don't know a path, a method or a kind of body.
 pub(super) const UNKNOWN_REQUEST: [u16; 6] = [400, 404, 405, 406, 415, 501];

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use hyper::Response;
 
 use super::claims::UNKNOWN_REQUEST;
+use super::demands::{Demand, is_denied, policy_of};
 use crate::base::percent::{encoded, encoded_path};
 use crate::clients::http::{Head, Login, PASSWORD, field, s3_code};
 use crate::clients::{ClientError, connect, in_time};
@@ -17,6 +18,7 @@ struct Upload<'p> {
     probe: &'p Probe<'p>,
     path: String,
     login: Login,
+    demand: Demand,
 }
 
 pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
@@ -39,6 +41,9 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
                 answer = upload.put().await?;
             }
             (None, 401 | 403) if s3_code(&answer).is_some() => {
+                if let Some(other) = upload.put_as_demanded(&answer).await? {
+                    return Ok(upload.judge(&other).await);
+                }
                 return Ok(probe.lacks_credentials(
 "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY (for the role of a machine, `aws configure export-credentials` prints them)"));
             }
@@ -48,6 +53,9 @@ pub(super) async fn attempt(probe: &Probe<'_>) -> Result<Verdict, ClientError> {
     }
     if upload.login.learn_region(&answer) {
         answer = upload.put().await?;
+    }
+    if let Some(other) = upload.put_as_demanded(&answer).await? {
+        answer = other;
     }
     Ok(upload.judge(&answer).await)
 }
@@ -60,13 +68,34 @@ impl<'p> Upload<'p> {
             probe,
             path,
             login: Login::Anonymous,
+            demand: Demand::default(),
         }
     }
 
     async fn put(&self) -> io::Result<Response<Bytes>> {
         let fields = [("if-none-match", "*"), ("content-length", "0")];
+        let fields = Vec::from_iter(fields.into_iter().chain(self.demand.fields("PUT")));
         let answer = self.ask("PUT", &self.path, &fields).await;
         answer.map_err(|error| io::Error::other(format!("{error}. Remove {} if it exists", self.path)))
+    }
+
+    /// After a denial by S3: the first answer to a PUT with further fields that shows more. The store asks its KMS only
+    /// for a write that it allows. Any other error says that it lacks such a feature.
+    async fn put_as_demanded(&mut self, plain: &Response<Bytes>) -> io::Result<Option<Response<Bytes>>> {
+        if !is_denied(plain) {
+            return Ok(None);
+        }
+        let policy = self.ask("GET", &policy_of(&self.path), &[]).await.ok();
+        for demand in Demand::all(policy.as_ref(), self.probe.server.checks_certificate()) {
+            self.demand = demand;
+            let answer = self.put().await?;
+            let is_of_kms = s3_code(&answer).is_some_and(|code| code.to_ascii_lowercase().starts_with("kms"));
+            if answer.status().is_success() || is_of_kms {
+                return Ok(Some(answer));
+            }
+        }
+        self.demand = Demand::default();
+        Ok(None)
     }
 
     /// The verdict for the answer to the PUT. A file that was written is removed.
@@ -79,7 +108,8 @@ impl<'p> Upload<'p> {
             Login::Password { .. } | Login::S3(_) => "with the job's credentials",
         };
         let detail = code.map(|code| format!(" ({code})")).unwrap_or_default();
-        let text = format!("the store answers a PUT {how} with {status}{detail}");
+        let fields = self.demand.in_words();
+        let text = format!("the store answers a PUT {how}{fields} with {status}{detail}");
         match (status.as_u16(), code) {
             (200..=299, _) if self.remove(answer).await => {
                 Verdict::Open(format!("{text}. The file was removed again"))

@@ -6,8 +6,10 @@ use std::io;
 use hyper::Response;
 use memchr::memmem::find;
 
-use super::lock_down::WebServer;
+use super::lock_down::{WebServer, Writers};
 use super::login;
+use crate::base::lock_down::LockDown;
+use crate::clients::http::Login;
 use crate::setup::draft::{Draft, Position, Yaml, yaml};
 use crate::setup::stores::drafting::{source_for_store, upstream_tls};
 use crate::setup::stores::firewall::Firewall;
@@ -19,7 +21,9 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
         return Ok(());
     };
     let own = own_listeners(draft, folders)?;
-    let (name, listener) = match own.iter().find(|listener| login::is_taken_by(listener, folders)) {
+    let own = own.iter().find(|listener| login::is_taken_by(listener, folders));
+    let kind = own.map_or(draft.wishes.lock_down, |own| own.lock_down);
+    let (name, listener) = match own {
         Some(listener) => {
             let rules = all_rules(draft, &listener.name, folders);
             (
@@ -44,6 +48,10 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
     }
     let step = match web_server(draft, &folders[0]) {
         Some(server) => {
+            let writers = match kind {
+                Some(LockDown::Account) => Writers::of_job(folders.iter().map(user_of))?,
+                Some(LockDown::Network) | None => Writers::All,
+            };
             let paths = folders
                 .iter()
                 .map(|folder| format!("/{}/", folder.path).replace("//", "/"));
@@ -51,12 +59,28 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
                 url,
                 &Vec::from_iter(paths),
                 &[source_for_store(url).await?.into()],
+                &writers,
             )?
         }
-        None => Firewall::of(url).close_from_here(url).await?,
+        None => {
+            if draft.wishes.lock_down == Some(LockDown::Account) {
+                draft.steps.note(format!(
+                    "Warning: init knows no lock-down by account for {}, so its firewall shuts out other applications too.",
+                    url.address()
+                ));
+            }
+            Firewall::of(url).close_from_here(url).await?
+        }
     };
     draft.lock_down_by_address(step);
     Ok(())
+}
+
+fn user_of<'f>(folder: &'f Location<'_>) -> Option<&'f str> {
+    match &folder.login {
+        Login::Password { user, .. } => user.as_deref(),
+        Login::Anonymous | Login::S3(_) => None,
+    }
 }
 
 /// `None` if the store is closed by its network.

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use hyper::Response;
 
+use super::demands::{Demand, is_denied, policy_of};
 use crate::base::percent::encoded;
 use crate::clients::http::{Head, Login, field, is_of_s3, refusal_in, s3_code};
 use crate::clients::{ClientError, Rejection, in_time};
@@ -15,8 +16,10 @@ pub(super) struct File<'p> {
     pub login: Login,
     /// In a bucket with versions, each write leaves one.
     pub versions: Vec<String>,
-    /// The store takes no such file, so claims stand in for the writes.
+    /// No such file can be written, so claims stand in for the writes.
     pub is_claimed: bool,
+    /// What the bucket's policy demands of a write.
+    pub demand: Demand,
 }
 
 /// The store's answer. A refusal of the gate is an error.
@@ -29,8 +32,33 @@ impl<'p> File<'p> {
             is_s3: false,
             login: Login::Anonymous,
             versions: Vec::new(),
-            is_claimed: false,
+            is_claimed: place.is_exact(),
+            demand: Demand::default(),
         }
+    }
+
+    /// Also finds out what the bucket's policy demands.
+    pub async fn first_put(&mut self, token: &Token) -> Answered {
+        let Place {
+            gates, name, subject, ..
+        } = self.place;
+        let plain = self.put(&gates[0], token, name).await?;
+        if !is_denied(&plain) {
+            return Ok(plain);
+        }
+        let policy = self
+            .request(&gates[0], None, "GET", &policy_of(subject), "")
+            .await;
+        // The gate may have TLS to the store.
+        for demand in Demand::all(policy.as_ref().ok(), true) {
+            self.demand = demand;
+            let answer = self.put(&gates[0], token, name).await?;
+            if answer.status().is_success() {
+                return Ok(answer);
+            }
+        }
+        self.demand = Demand::default();
+        Ok(plain)
     }
 
     pub async fn put(&mut self, gate: &Gate, token: &Token, content: &str) -> Answered {
@@ -92,12 +120,12 @@ impl<'p> File<'p> {
         target: &str,
         body: &str,
     ) -> Answered {
-        let port = gate.port(token)?;
+        let (port, demand) = (gate.port(token)?, self.demand.clone());
         let head = Head {
             method,
             host: &host(gate, &port),
             target,
-            fields: &[],
+            fields: &Vec::from_iter(demand.fields(method)),
         };
         self.send(gate, &port, head, body).await
     }
@@ -152,6 +180,9 @@ pub(super) fn host(gate: &Gate, port: &OwnPort) -> String {
 pub(super) fn succeeded(answer: Response<Bytes>) -> Result<Bytes, ClientError> {
     let cure = match (answer.status().as_u16(), s3_code(&answer)) {
         (200..=299, _) => return Ok(answer.into_body()),
+        (403, Some("AccessDenied")) => {
+            "; a policy denies it. Check the job's rights here, a condition such as one on a KMS key, and the lock-down's secret"
+        }
         (401 | 403, Some(_)) => "; check AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or the gate's own keys",
         (401 | 403, None) => {
             "; put the job's user into the URL and its password into FENCEGATE_STORE_PASSWORD, and let the gate's address write"

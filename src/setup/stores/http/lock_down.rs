@@ -1,5 +1,7 @@
-//! The lock-down of a web server: only the gates' addresses may write to the job's folders. Other servers get a firewall.
+//! The lock-down of a web server: only the gates' addresses may write to the job's folders. With `lock_down: account`,
+//! that holds only for the job's users. Other servers get a firewall.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use ipnet::IpNet;
@@ -8,7 +10,7 @@ use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::Listener;
 use crate::setup::stores::firewall::Firewall;
-use crate::setup::stores::location::server_at;
+use crate::setup::stores::location::Location;
 use crate::setup::stores::request::{Direction, Request, shown};
 use crate::setup::stores::step::Step;
 
@@ -19,10 +21,16 @@ pub(super) enum WebServer {
     Apache,
 }
 
+/// Whose direct writes the server refuses.
+pub(super) enum Writers {
+    All,
+    Users(Vec<String>),
+}
+
 pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
     let server = match listener.lock_down {
         Some(LockDown::Network) => None,
-        Some(LockDown::Account) | None => WebServer::named(&server_at(url).await?),
+        Some(LockDown::Account) | None => WebServer::named(Location::as_stranger(url).await?.server()),
     };
     let Some(server) = server else {
         return Firewall::of(url).step(url, request).await;
@@ -36,7 +44,16 @@ pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &R
         )
         .into());
     }
-    let step = server.close(url, &folders, &request.gates_at(url, None).await?)?;
+    let writers = match listener.lock_down {
+        Some(LockDown::Account) => {
+            let users = listener
+                .writers()
+                .map(|client| client["basic"]["username"].as_str());
+            Writers::of_job(users)?
+        }
+        Some(LockDown::Network) | None => Writers::All,
+    };
+    let step = server.close(url, &folders, &request.gates_at(url, None).await?, &writers)?;
     Ok(format!("{step}\nThese lines replace those of an earlier lock-down for this listener.").into())
 }
 
@@ -57,6 +74,43 @@ fn folders_of(listener: &Listener) -> Vec<String> {
     all
 }
 
+impl Writers {
+    /// `users` has an entry for each of the job's logins. A web server knows the user only of Basic.
+    pub fn of_job<'u>(users: impl Iterator<Item = Option<&'u str>>) -> io::Result<Writers> {
+        let is_plain = |user: &&str| {
+            user.chars()
+                .all(|sign| sign.is_ascii_alphanumeric() || "-_.@+".contains(sign))
+        };
+        let users: Option<BTreeSet<&str>> = users.map(|user| user.filter(is_plain)).collect();
+        match users.filter(|users| !users.is_empty()) {
+            Some(users) => Ok(Writers::Users(users.into_iter().map(str::to_owned).collect())),
+            None => Err(io::Error::other(
+                "a web server can close its folders to the job alone only if the job logs in by Basic, with a user of letters, \
+                 digits and -_.@+. Leave out --lock-down account, or `lock_down: account` in the listener: then only the gate \
+                 may write there",
+            )),
+        }
+    }
+
+    /// A regular expression for the users. Some servers ignore letter case when they check a login.
+    fn pattern(&self) -> Option<String> {
+        let Writers::Users(users) = self else { return None };
+        let each = Vec::from_iter(
+            users
+                .iter()
+                .map(|user| user.replace('.', "[.]").replace('+', "[+]")),
+        );
+        Some(format!("(?i:{})", each.join("|")))
+    }
+
+    fn in_words(&self) -> String {
+        match self {
+            Writers::All => "Other applications can no longer write there either. With `lock_down: account` in the listener, they can.".into(),
+            Writers::Users(users) => format!("This stops only {}.", users.join(" and ")),
+        }
+    }
+}
+
 impl WebServer {
     /// `server` is that field of an answer.
     pub fn named(server: &str) -> Option<WebServer> {
@@ -74,7 +128,13 @@ impl WebServer {
     }
 
     /// Each folder has a slash at both ends.
-    pub fn close(self, url: &Endpoint, folders: &[String], gates: &[IpNet]) -> io::Result<String> {
+    pub fn close(
+        self,
+        url: &Endpoint,
+        folders: &[String],
+        gates: &[IpNet],
+        writers: &Writers,
+    ) -> io::Result<String> {
         if folders
             .iter()
             .any(|folder| folder.contains(['"', '\\', '$', '\n']))
@@ -84,46 +144,58 @@ impl WebServer {
             ));
         }
         let (place, lines) = match self {
-            WebServer::Nginx => ("at the top of each server block", in_nginx(folders, gates)?),
+            WebServer::Nginx => (
+                "at the top of each server block",
+                in_nginx(folders, gates, writers)?,
+            ),
             WebServer::Apache => (
                 "after all other <Location> sections of each virtual host",
-                in_apache(folders, gates),
+                in_apache(folders, gates, writers),
             ),
         };
         let site = url.server_name();
         Ok(format!(
-            "{}: add this {place} for {site}, also for its other ports, and reload:{lines}",
-            self.name()
+            "{}: add this {place} for {site}, also for its other ports, and reload:{lines}\n{}",
+            self.name(),
+            writers.in_words()
         ))
     }
 }
 
 /// `limit_except` would turn off checks of the location, such as an `if`. These lines can only refuse.
-fn in_nginx(folders: &[String], gates: &[IpNet]) -> io::Result<String> {
+fn in_nginx(folders: &[String], gates: &[IpNet], writers: &Writers) -> io::Result<String> {
     if gates.iter().any(|gate| gate.prefix_len() < gate.max_prefix_len()) {
         return Err(io::Error::other(
             "the lines for nginx take no network; give --gate single addresses, or write `lock_down: network` in the listener",
         ));
     }
     let gates = Vec::from_iter(gates.iter().map(|gate| format!(r"\Q{}\E ", shown(gate)))).join("|");
+    // The user stands first, and ends at a colon, which it can't contain.
+    let (variable, user) = writers
+        .pattern()
+        .map_or(Default::default(), |users| ("$remote_user:", users + ":"));
     let denial = |folder| {
         format!(
             r#"
-    if ($fencegate ~ "^(?!GET |HEAD |OPTIONS |PROPFIND )\S+ (?!{gates})\S+ \Q{folder}\E") {{ return 403; }}"#
+    if ($fencegate ~ "^{user}(?!GET |HEAD |OPTIONS |PROPFIND )\S+ (?!{gates})\S+ \Q{folder}\E") {{ return 403; }}"#
         )
     };
     let denials = String::from_iter(folders.iter().map(denial));
     Ok(format!(
-        "\n    set $fencegate \"$request_method $remote_addr $uri/\";{denials}"
+        "\n    set $fencegate \"{variable}$request_method $remote_addr $uri/\";{denials}"
     ))
 }
 
-fn in_apache(folders: &[String], gates: &[IpNet]) -> String {
+fn in_apache(folders: &[String], gates: &[IpNet], writers: &Writers) -> String {
+    let others = writers
+        .pattern()
+        .map(|users| format!("\n    Require expr \"%{{REMOTE_USER}} !~ /^{users}$/\""));
+    let others = others.unwrap_or_default();
     let gates = Vec::from_iter(gates.iter().map(shown)).join(" ");
     String::from_iter(folders.iter().map(|folder| {
         format!(
             "\n    <Location \"{folder}\">\n    AuthMerging And\n    Require method GET OPTIONS PROPFIND\n    \
-             Require ip {gates}\n    </Location>"
+             Require ip {gates}{others}\n    </Location>"
         )
     }))
 }

@@ -1,6 +1,7 @@
 //! WebDAV, S3 and other stores that speak HTTP.
 
 mod claims;
+mod demands;
 mod direct;
 mod draft;
 mod file;
@@ -14,6 +15,7 @@ use std::io;
 
 use async_trait::async_trait;
 
+pub(in crate::setup) use self::claims::WRITES;
 use self::file::{File, succeeded};
 use super::{Answers, Created, Data, Profile, Reception, Scratch, Store, Stranger, location, s3};
 use crate::clients::http::{Head, Login};
@@ -95,11 +97,16 @@ impl Store for Http {
 #[async_trait(?Send)]
 impl Scratch for File<'_> {
     async fn create(&mut self, token: &Token) -> Result<Created, ClientError> {
-        let answer = self.put(&self.place.gates[0], token, &self.place.name).await?;
+        if self.place.is_exact() {
+            return claims::raise(self, token).await.map(|()| Created::Claim(None));
+        }
+        let answer = self.first_put(token).await?;
         let status = answer.status();
         self.is_claimed = claims::may_stand_in(self, status).await?;
         match self.is_claimed {
-            true => claims::raise(self, token).await.map(|()| Created::Claim(status)),
+            true => claims::raise(self, token)
+                .await
+                .map(|()| Created::Claim(Some(status))),
             false => succeeded(answer).map(|_| Created::Object),
         }
     }

@@ -13,6 +13,7 @@ use crate::clients::{ClientError, connect};
 use crate::endpoint::Endpoint;
 use crate::setup::outcome::Outcome;
 use crate::setup::place::Place;
+use crate::setup::stores::s3::Product;
 
 /// The gate has taken a write of the scratch file.
 pub(super) async fn compare(place: &Place, server: &Endpoint) -> Result<Outcome, ClientError> {
@@ -58,11 +59,7 @@ async fn lost_right(
         }
         _ => {}
     }
-    if answer
-        .headers()
-        .get("server")
-        .is_none_or(|name| !name.as_bytes().starts_with(b"MinIO"))
-    {
+    if Product::at(&server.with_place(&place.path)).await? != Product::Minio {
         return Ok(None);
     }
     // The lock-down denies a direct write, so only the job's policies show whether it would be allowed.

@@ -9,6 +9,11 @@ use crate::setup::stores::spelling::{self, FOLD, Spelling, other_case};
 
 pub(super) async fn check(file: &mut File<'_>) -> Result<Outcome, ClientError> {
     let place = file.place;
+    if place.is_exact() {
+        return Ok(Outcome::Unknown(
+            "only you know the store's other names for this path. Try each with `fencegate explain`".into(),
+        ));
+    }
     let is_same = async |target: &str| {
         if file.is_claimed {
             let message = format!("{target} lacks this fence, and no file shows whether it is the same data");

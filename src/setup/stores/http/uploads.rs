@@ -45,7 +45,7 @@ pub(super) async fn check(file: &mut File<'_>, token: &Token) -> Result<Outcome,
     }
     if file.is_claimed {
         return Ok(Outcome::Unknown(
-            "the store takes no scratch file; if it may keep half an upload, set commit_point: first_byte"
+            "no scratch file was written; if the store may keep half an upload, set commit_point: first_byte"
                 .into(),
         ));
     }
@@ -113,12 +113,7 @@ async fn content(file: &mut File<'_>) -> Result<Option<Bytes>, ClientError> {
 async fn upload(file: &mut File<'_>, token: &Token, framing: Framing, byte: u8) -> io::Result<()> {
     let gate = &file.place.gates[0];
     let port = token.port(&gate.url)?;
-    let request = request(
-        &file.login,
-        (&host(gate, &port), &file.place.subject),
-        framing,
-        byte,
-    )?;
+    let request = request(file, (&host(gate, &port), &file.place.subject), framing, byte)?;
     let len = memchr::memrchr(CUT, &request)
         .filter(|_| byte == CUT)
         .unwrap_or(request.len());
@@ -142,8 +137,8 @@ async fn upload(file: &mut File<'_>, token: &Token, framing: Framing, byte: u8) 
     Ok(())
 }
 
-fn request(login: &Login, (host, target): (&str, &str), framing: Framing, byte: u8) -> io::Result<Vec<u8>> {
-    let content = vec![byte; CHUNKS * CHUNK];
+fn request(file: &File<'_>, (host, target): (&str, &str), framing: Framing, byte: u8) -> io::Result<Vec<u8>> {
+    let (login, content) = (&file.login, vec![byte; CHUNKS * CHUNK]);
     let len = content.len().to_string();
     let of_aws = [
         ("content-encoding", "aws-chunked"),
@@ -157,11 +152,12 @@ fn request(login: &Login, (host, target): (&str, &str), framing: Framing, byte: 
         Framing::AwsTrailer => (&of_aws, "STREAMING-UNSIGNED-PAYLOAD-TRAILER"),
         Framing::AwsSigned => (&of_aws[..2], "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"),
     };
+    let fields = Vec::from_iter(fields.iter().copied().chain(file.demand.fields("PUT")));
     let head = Head {
         method: "PUT",
         host,
         target,
-        fields,
+        fields: &fields,
     };
     let mut fields = login.fields(head, SignableBody::Precomputed(payload.into()))?;
     let body = match (framing, login) {

@@ -114,7 +114,7 @@ fn judge(probe: &Probe<'_>, login: &Opts, error: &Error) -> Verdict {
     let text = &error.message;
     match error.code {
         _ if Refusal::in_sql_error(text).is_some() => Verdict::Gate,
-        HOST_DENIED | TLS_REQUIRED => Verdict::Closed(text.clone()),
+        HOST_DENIED | TLS_REQUIRED | LOCKED_IN_MYSQL | LOCKED_IN_MARIADB => Verdict::Closed(text.clone()),
         LOGIN_DENIED | PLUGIN_DENIED if login.pass().is_none() => probe.lacks_credentials(PASSWORDS),
         LOGIN_DENIED | PLUGIN_DENIED => Verdict::Closed(format!("{text}. A wrong password looks the same")),
         _ => Verdict::Unknown(format!("the server says: {text}")),
@@ -178,4 +178,6 @@ const WRITES: [&str; 7] = [
 
 const HOST_DENIED: u16 = 1130;
 const PLUGIN_DENIED: u16 = 1698;
+const LOCKED_IN_MYSQL: u16 = 3118;
+const LOCKED_IN_MARIADB: u16 = 4151;
 const TLS_REQUIRED: u16 = 3159;

@@ -30,7 +30,7 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
                 .collect();
             (own.name.clone(), draft.extend(own, rules, Position::First))
         }
-        (_, resource) => add_listener(draft, &accounts, &facts[0], resource.clone())?,
+        _ => add_listener(draft, &accounts, &facts[0], &neighbours)?,
     };
     for (account, facts) in accounts.iter().zip(&facts) {
         account.add_steps(draft, (&name, &listener), facts.product.as_deref());
@@ -39,24 +39,27 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
     if facts[0].is_mariadb() || facts[0].product.is_none() {
         note_skip_ssl(draft, &listener);
     }
-    add_lock_down(draft, &accounts, &facts).await?;
+    add_lock_down(draft, &accounts, &facts, &neighbours.lock_database(first)).await?;
     if !draft.wishes.guards.is_empty() {
         add_guards(draft, first, &facts[0], &listener).await?;
     }
     Ok(())
 }
 
-/// Returns its name, and its address for the jobs. `resource` is one that the job has at this server.
+/// Returns its name, and its address for the jobs.
 fn add_listener(
     draft: &mut Draft,
     accounts: &[Account<'_>],
     facts: &Facts,
-    resource: Option<String>,
+    neighbours: &Neighbours,
 ) -> io::Result<(String, String)> {
     let first = &accounts[0];
     let name = draft.unique("mysql");
     let new = format!("{name}/{}", first.databases[0]);
-    let resource = resource.unwrap_or_else(|| draft.resource(new, &first.target(facts.server.as_deref())));
+    let resource = neighbours
+        .resource
+        .clone()
+        .unwrap_or_else(|| draft.resource(new, &first.target(facts.server.as_deref())));
     let fence = fence(draft, &resource);
     let mut rules = Vec::new();
     for account in accounts {
@@ -64,7 +67,9 @@ fn add_listener(
         rules.push(account.rule(draft, "job", None).and(fence.clone()));
     }
     let keys = yaml! { protocol: "mysql" }.and(draft.lock_down_key(draft.locks_down_network(false)));
-    let keys = keys.and(yaml! { upstream: first.upstream(draft, &name, "")?, rules: rules });
+    let keys = keys.and(
+        yaml! { upstream: first.upstream(draft, &name, "", neighbours.gate_user.clone())?, rules: rules },
+    );
     let address = draft.listener(&name, 3307, keys);
     Ok((name, address))
 }
@@ -87,7 +92,7 @@ fn fence(draft: &Draft, resource: &str) -> Yaml {
     draft.database_fence(resource, "connection_attribute", "fencing_")
 }
 
-/// No rule can keep a session out of another job's database.
+/// No rule can keep a session out of another job's database, so the user must say that both jobs share it.
 async fn refuse_grants_for(account: &Account<'_>, other_jobs: &[String]) -> io::Result<()> {
     if other_jobs.is_empty() {
         return Ok(());
@@ -99,15 +104,20 @@ async fn refuse_grants_for(account: &Account<'_>, other_jobs: &[String]) -> io::
     };
     if let Some(database) = other_jobs.iter().find(may_write) {
         return Err(io::Error::other(format!(
-            "two locks would share the database {database}: another job has it, and the account {} may write there too. Revoke \
-             that right, or let both take one lock",
+            "another job has the database {database}, and the account {} may write there too. Revoke that right, or add a \
+             URL for that database if both jobs use it",
             account.user
         )));
     }
     Ok(())
 }
 
-async fn add_lock_down(draft: &mut Draft, accounts: &[Account<'_>], facts: &[Facts]) -> io::Result<()> {
+async fn add_lock_down(
+    draft: &mut Draft,
+    accounts: &[Account<'_>],
+    facts: &[Facts],
+    locks: &str,
+) -> io::Result<()> {
     let first = &accounts[0];
     if draft.locks_down_network(false) {
         return first.lock_down_network(draft).await;
@@ -116,8 +126,8 @@ async fn add_lock_down(draft: &mut Draft, accounts: &[Account<'_>], facts: &[Fac
         draft.lock_down_by_address(lock_down::close(account, facts).await?);
     }
     let user = format!("{}_lock", first.user);
-    let statements = lock_down::account_for_lock(first, &user, &facts[0]).await;
-    first.offer_lock(draft, &user, "mysql or mariadb", &statements);
+    let statements = lock_down::account_for_lock(first, (&user, locks), &facts[0]).await;
+    first.offer_lock(draft, (&user, locks), "mysql or mariadb", &statements);
     Ok(())
 }
 

@@ -82,7 +82,7 @@ fn move_account(user: &str, facts: &Facts, grants: &[&str]) -> String {
         "MySQL: this moves the job's account to '{user}'@'{gate}'. Change its password and grants there from now on.\n\
          Warning: the job can't dump its routines or alter its views until it has created them again through the gate.\n\
          Run it as an administrator. Oracle's server may need an administrator with ALLOW_NONEXISTENT_DEFINER:{make_room}\n    \
-         SET @failed = 0, @step = NULL; DROP USER IF EXISTS {stand_in}; CREATE USER {stand_in} ACCOUNT LOCK; {COUNT_ERRORS}{copies}\n    \
+         SET @failed = 0, @step = NULL; DROP USER IF EXISTS {stand_in}; CREATE USER {stand_in} REQUIRE SUBJECT '{SUBJECT}' ACCOUNT LOCK; {COUNT_ERRORS}{copies}\n    \
          SET @step = IF(@failed OR {is_moved}, {}, {}); {RUN}\n\
          Then KILL the sessions of {user} from other hosts, and lock its further accounts.",
         text(&format!("DROP USER {stand_in}")),
@@ -92,6 +92,22 @@ fn move_account(user: &str, facts: &Facts, grants: &[&str]) -> String {
 
 /// Through a view or a routine of the old name, the job would keep a right that it has lost.
 fn copy_grants_again(user: &str, facts: &Facts, grants: &[&str]) -> String {
+    let stand_ins = stand_ins(user, facts);
+    let is_unclear = format!(
+        "NOT EXISTS (SELECT 1 {stand_ins}) AND EXISTS (SELECT 1 {})",
+        accounts(user, facts, is_locked(facts))
+    );
+    let why = "fencegate: a locked account of the job has a password. If the lock-down has left it then run ALTER USER with REQUIRE SUBJECT";
+    let stop = stop_if(&is_unclear, &format!("{why} '{SUBJECT}' for it"));
+    let mark = format!(
+        "SET @step = IFNULL(CONCAT('ALTER USER ', @locked, {}), 'DO 0'); {RUN}",
+        text(&format!(" REQUIRE SUBJECT '{SUBJECT}'"))
+    );
+    let warning = format!(
+        "SELECT CONCAT('The password of ', QUOTE(user), '@', QUOTE(host), ' has no effect. The job has the account at {}.') AS warning \
+         {stand_ins} AND authentication_string <> '';",
+        facts.gate
+    );
     let statements = ["REVOKE ALL PRIVILEGES, GRANT OPTION FROM "].iter().chain(grants);
     let statements = statements.map(|start| {
         format!(
@@ -101,9 +117,10 @@ fn copy_grants_again(user: &str, facts: &Facts, grants: &[&str]) -> String {
     });
     format!(
         "MySQL: the job's account '{user}'@'{}' is only for the gate. An earlier lock-down may have left a locked\n\
-         account for its views and routines. This gives that account the job's present grants. Run it as an administrator:\n    {}{}",
+         account for its views and routines. This gives that account the job's present grants. Run it as an administrator:\n    \
+         {stop}\n    {warning}\n    {} {mark}{}",
         facts.gate,
-        list_accounts(&stand_ins(user, facts)),
+        list_accounts(&stand_ins),
         String::from_iter(statements)
     )
 }
@@ -119,11 +136,18 @@ fn open(user: &str, facts: &Facts) -> String {
         "EXISTS (SELECT 1 FROM mysql.user WHERE user = '{user}' AND host = '{}')",
         facts.hosts
     );
+    // With such hosts, the account is open already.
+    let stop = (!facts.hosts.contains('%')).then(|| {
+        let is_unknown = format!("{is_still_there} AND NOT EXISTS (SELECT 1 {})", stand_ins(user, facts));
+        let why = "fencegate: no account of the lock-down shows the earlier hosts of the job. Drop any locked account with these hosts and use RENAME USER";
+        stop_if(&is_unknown, why) + "\n    "
+    });
+    let stop = stop.unwrap_or_default();
     let [start, middle] = rename.map(|part| text(&part));
     format!(
         "MySQL: this gives the job's account its earlier hosts. Views, triggers and routines that the job has created through\n\
          the gate must then be created again. Run it as an administrator:\n    \
-         SET @hosts = NULL; SET @hosts = (SELECT QUOTE(host) {} ORDER BY host REGEXP '[%_/]' DESC LIMIT 1);\n    \
+         {stop}SET @hosts = NULL; SET @hosts = (SELECT QUOTE(host) {} ORDER BY host REGEXP '[%_/]' DESC LIMIT 1);\n    \
          SET @step = IFNULL(CONCAT({start}, @hosts, {middle}, @hosts), 'DO 0'); {RUN} DROP USER IF EXISTS {spare};\n    {}",
         stand_ins(user, facts),
         drop_accounts(&format!("{} AND NOT {is_still_there}", stand_ins(user, facts)))
@@ -142,26 +166,39 @@ fn drop_accounts(found: &str) -> String {
     )
 }
 
-/// The end of a query for the user's accounts that are locked, and have no password.
+/// Fails with this message, which must have no comma. Plain SQL has no other way to that.
+fn stop_if(condition: &str, message: &str) -> String {
+    format!("SET sql_mode = IF({condition}, {}, @@sql_mode);", text(message))
+}
+
+/// The end of a query for the accounts that a lock-down has left. Up to version 0.9, they had no [`SUBJECT`].
 fn stand_ins(user: &str, facts: &Facts) -> String {
+    let is_old = format!("authentication_string = '' AND {}", is_locked(facts));
+    accounts(user, facts, &format!("(x509_subject = '{SUBJECT}' OR {is_old})"))
+}
+
+fn accounts(user: &str, facts: &Facts, condition: &str) -> String {
+    let more = match facts.is_mariadb() {
+        true => " JOIN mysql.global_priv USING (user, host)",
+        false => "",
+    };
+    format!("FROM mysql.user{more} WHERE user = '{user}' AND {condition}")
+}
+
+fn is_locked(facts: &Facts) -> &'static str {
     match facts.is_mariadb() {
-        true => format!(
-            "FROM mysql.user JOIN mysql.global_priv USING (user, host) WHERE user = '{user}' AND authentication_string = '' \
-             AND JSON_CONTAINS(priv, 'true', '$.account_locked')"
-        ),
-        false => format!(
-            "FROM mysql.user WHERE user = '{user}' AND authentication_string = '' AND account_locked = 'Y'"
-        ),
+        true => "JSON_CONTAINS(priv, 'true', '$.account_locked')",
+        false => "account_locked = 'Y'",
     }
 }
 
 /// The lock's account gets the job's password from the server, so that none stands in the step.
 pub(super) async fn account_for_lock(
     account: &Account<'_>,
-    name: &str,
+    (name, database): (&str, &str),
     Facts { gate, hosts, .. }: &Facts,
 ) -> String {
-    let (user, database) = (&account.user, account.lock_database());
+    let user = &account.user;
     let tls = if account.server.checks_certificate() {
         " REQUIRE SSL"
     } else {
@@ -169,7 +206,7 @@ pub(super) async fn account_for_lock(
     };
     // Without this setting of Oracle's server, a grant has wildcards.
     let pattern = match account.ask("SELECT @@partial_revokes").await {
-        Ok(answer) if answer == ["1"] => database.clone(),
+        Ok(answer) if answer == ["1"] => database.to_owned(),
         _ => database.replace('_', r"\_").replace('%', r"\%"),
     };
     let own = format!("'{name}'@'{hosts}'");
@@ -203,6 +240,9 @@ fn text(statement: &str) -> String {
     }
 }
 
+/// The certificate that a stand-in demands, and nobody has. Later steps know the account by it, because `ALTER USER job`
+/// without a host can give it a password, or unlock it.
+const SUBJECT: &str = "/CN=fencegate-locked";
 /// Each account may log in to it.
 pub(super) const ANY_DATABASE: &str = "information_schema";
 /// Not `ALL`, which grows with the server's version. An administrator can grant only the rights that it has.

@@ -44,7 +44,7 @@ pub(super) async fn add(draft: &mut Draft, urls: &[&Endpoint]) -> io::Result<()>
             shell(&first.databases[0])
         )
     });
-    add_lock_down(draft, &accounts, facts).await
+    add_lock_down(draft, &accounts, facts, &neighbours.lock_database(first)).await
 }
 
 /// Returns its name, and its address for the jobs.
@@ -75,7 +75,7 @@ async fn add_listener(
         .all(|account| requires_password(draft, account))
         .then_some("true");
     let upstream = first
-        .upstream(draft, &name, own)?
+        .upstream(draft, &name, own, neighbours.gate_user.clone())?
         .with("require_password", require_password);
     let lock_down = draft.lock_down_key(is_by_network(draft, facts));
     let keys = yaml! { protocol: "postgres" }
@@ -106,7 +106,12 @@ fn extend(draft: &mut Draft, listener: &Listener, accounts: &[Account<'_>], reso
     draft.extend(listener, rules, Position::First)
 }
 
-async fn add_lock_down(draft: &mut Draft, accounts: &[Account<'_>], facts: Option<Facts>) -> io::Result<()> {
+async fn add_lock_down(
+    draft: &mut Draft,
+    accounts: &[Account<'_>],
+    facts: Option<Facts>,
+    locks: &str,
+) -> io::Result<()> {
     let first = &accounts[0];
     for account in accounts {
         for database in &account.databases {
@@ -127,7 +132,8 @@ async fn add_lock_down(draft: &mut Draft, accounts: &[Account<'_>], facts: Optio
     draft
         .steps
         .risk("PostgreSQL: an owner can still drop its database from another one.");
-    first.offer_lock(draft, &first.user, "psql", &lock_down::database_for_lock(first));
+    let statements = lock_down::database_for_lock(locks, &first.user);
+    first.offer_lock(draft, (&first.user, locks), "psql", &statements);
     Ok(())
 }
 

@@ -126,8 +126,7 @@ fn open(account: &Account<'_>) -> String {
 
 /// The administrator owns the database, because only a superuser can always give one away. Each account that may connect
 /// could take the lock. The last statement is needed because `GRANT` and `REVOKE` only warn if a right is missing.
-pub(super) fn database_for_lock(account: &Account<'_>) -> String {
-    let (database, user) = (account.lock_database(), &account.user);
+pub(super) fn database_for_lock(database: &str, user: &str) -> String {
     let is_right = format!(
         "has_database_privilege('{user}', '{database}', 'CONNECT') AND NOT has_database_privilege('public', '{database}', 'CONNECT') \
          AND has_schema_privilege('{user}', 'public', 'CREATE')"

@@ -35,12 +35,12 @@ impl Closing {
     pub fn of_new(
         draft: &mut Draft,
         listener: &str,
-        bucket: &Location<'_>,
+        (bucket, product): (&Location<'_>, Product),
         keys: Option<&Keys>,
     ) -> io::Result<Closing> {
         Ok(match (draft.wishes.lock_down, keys) {
             (Some(LockDown::Network), _) | (None, None) => Closing::Network,
-            _ if Product::of(bucket).has_conditions() => Closing::Secret {
+            _ if product.has_conditions() => Closing::Secret {
                 file: draft.referer_file()?,
             },
             (_, None) => Closing::Network,
@@ -84,9 +84,9 @@ impl Closing {
         draft: &mut Draft,
         listener: &str,
         buckets: &[Location<'_>],
+        product: Product,
     ) -> io::Result<()> {
         let first = &buckets[0];
-        let product = Product::of(first);
         let paths = Vec::from_iter(
             buckets
                 .iter()
@@ -109,14 +109,14 @@ impl Closing {
             Closing::OwnUser { of_gate } => by_own_user(&places, of_gate.as_ref()),
             Closing::Network => {
                 let step = match product {
-                    Product::Amazon => {
-                        by_bucket_policy(&places, &[source_for_store(first.url).await?.into()])
+                    Product::Amazon(_) => {
+                        by_bucket_policy(&places, product, &[source_for_store(first.url).await?.into()])
                     }
                     Product::Minio | Product::Other => {
                         Firewall::of(first.url).close_from_here(first.url).await?
                     }
                 };
-                let closes_sts = product != Product::Amazon && !has_keys && may_have_sts(first);
+                let closes_sts = !product.is_amazon() && !has_keys && may_have_sts(first);
                 draft.lock_down_by_address(if closes_sts {
                     format!("{CLOSES_STS}\n{step}")
                 } else {

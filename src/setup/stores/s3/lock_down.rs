@@ -16,9 +16,8 @@ use crate::base::lock_down::LockDown;
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, shell};
-use crate::setup::stores::drafting::secret_in;
+use crate::setup::stores::drafting::{grouped, secret_in};
 use crate::setup::stores::firewall::Firewall;
-use crate::setup::stores::location::server_at;
 use crate::setup::stores::request::{Direction, Request, shown};
 use crate::setup::stores::step::Step;
 
@@ -27,17 +26,18 @@ pub(in crate::setup::stores) async fn of_listener(
     url: &Endpoint,
     request: &Request,
 ) -> io::Result<Step> {
-    let product = server_at(url).await.map(|server| Product::named(&server));
+    let product = Product::at(url).await;
     if is_by_network(listener) {
         // A new gate's host may not reach the store yet.
         return match (product, request.direction) {
-            (Ok(Product::Amazon), Direction::Close) => Ok(by_bucket_policy(
+            (Ok(product @ Product::Amazon(_)), Direction::Close) => Ok(by_bucket_policy(
                 &Places::of_listener(listener),
+                product,
                 &request.gates_at(url, None).await?,
             )
             .into()),
-            (Ok(Product::Amazon), Direction::Open) => Ok(Step::from(
-                "Amazon S3: remove the lock-down's statements from the bucket's policy.".to_owned(),
+            (Ok(Product::Amazon(_)), Direction::Open) => Ok(Step::from(
+                "Amazon S3: remove the lock-down's statements from each bucket's policy.".to_owned(),
             )),
             _ => Firewall::of(url).step(url, request).await,
         };
@@ -63,7 +63,7 @@ pub(in crate::setup::stores) async fn migrate(
     draft: &mut Draft,
 ) -> io::Result<()> {
     let may_need = listener.s3.is_object() && listener.referer_file().is_none() && !is_by_network(listener);
-    if may_need && Product::named(&server_at(url).await?).has_conditions() {
+    if may_need && Product::at(url).await?.has_conditions() {
         draft.add_referer_file(listener)?;
     }
     Ok(())
@@ -78,8 +78,9 @@ pub(super) fn is_by_network(listener: &Listener) -> bool {
 
 pub(super) fn by_secret(places: &Places, product: Product, secret: &str) -> String {
     format!(
-        "S3: give the job's user or role this policy, and then remove an earlier one for the same places. Keep it secret:\n    {}",
-        places.denial(product, Some(secret))
+        "S3: give the job's user or role this policy, and then remove an earlier one for the same places. Keep it secret:\n    {}{}",
+        places.denial(product, Some(secret)),
+        if product.is_amazon() { UNTRIED } else { "" }
     )
 }
 
@@ -100,26 +101,48 @@ pub(super) fn by_own_user(places: &Places, files: Option<&KeyFiles>) -> String {
 }
 
 /// A request has one of the two addresses: the second one if it comes through a VPC endpoint.
-pub(super) fn by_bucket_policy(places: &Places, gates: &[IpNet]) -> String {
+pub(super) fn by_bucket_policy(places: &Places, product: Product, gates: &[IpNet]) -> String {
     let gates = match gates {
         [one] => json!(shown(one)),
         all => all.iter().map(shown).collect(),
     };
-    let each = places.of_objects().map(|place| {
+    let statement = |place: &str| {
         let statement = json!({
             "Effect": "Deny",
             "Principal": "*",
             "Action": ["s3:PutObject*", "s3:DeleteObject*", "s3:AbortMultipartUpload"],
-            "Resource": place,
+            "Resource": product.arn(place),
             "Condition": { "NotIpAddressIfExists": { "aws:SourceIp": gates, "aws:VpcSourceIp": gates } },
         });
         format!("\n    {statement}")
-    });
+    };
+    // A bucket's policy can name only its own objects.
+    let each = grouped(places.of_objects(), |place| bucket_of(place))
+        .into_iter()
+        .map(|own| {
+            let (bucket, which) = match bucket_of(own[0]) {
+                pattern if pattern.contains('*') => (
+                    "BUCKET",
+                    format!("each bucket {pattern}, with its name in place of BUCKET"),
+                ),
+                bucket => (bucket, format!("the bucket {bucket}")),
+            };
+            let in_bucket =
+                |place: &&str| statement(&format!("{bucket}{}", &place[bucket_of(place).len()..]));
+            format!(
+                "\nAdd this to the statements of the policy of {which}:{}",
+                String::from_iter(own.iter().map(in_bucket))
+            )
+        });
     format!(
-        "Amazon S3: add this to the statements of the bucket's policy, which the job must not be able to change.\n\
-         It stops all writers but the gate. Without a VPC endpoint, write the gate's public address, which the job must not share:{}",
+        "Amazon S3: these statements stop all writers but the gate, and the job must not be able to change them.\n\
+         Without a VPC endpoint, write the gate's public address, which the job must not share.{}",
         String::from_iter(each)
     )
+}
+
+fn bucket_of(place: &str) -> &str {
+    place.split('/').next().unwrap_or_default()
 }
 
 fn end_of_own_user(listener: &Listener) -> String {
@@ -141,3 +164,6 @@ fn lacks_secret(listener: &Listener, request: &Request) -> io::Error {
         shell(&listener.name)
     ))
 }
+
+const UNTRIED: &str = "\nThis policy is untried at Amazon, whose guide says that programmatic requests have no aws:Referer. If so, it denies the\n\
+    gate's writes too, and verify fails. Then remove it, write `lock_down: network` in the listener, and run `fencegate lock-down`.";

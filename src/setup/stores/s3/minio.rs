@@ -107,7 +107,13 @@ impl Job<'_> {
             Direction::Open => "unconditional",
         };
         let places = Places::of_listener(self.listener);
-        let line = |key: &String| call(function, [kind, key].into_iter().chain(places.of_objects()));
+        let arns = Vec::from_iter(places.of_objects().map(|place| Product::Minio.arn(place)));
+        let line = |key: &String| {
+            call(
+                function,
+                [kind, key].into_iter().chain(arns.iter().map(String::as_str)),
+            )
+        };
         self.access_keys.iter().map(line).collect()
     }
 

@@ -4,17 +4,20 @@
 //! The gate can't check temporary keys. Such a job keeps its own signature, and the gate lends it nothing.
 
 mod closing;
+mod host;
 mod keys;
 pub(super) mod lock_down;
 mod minio;
 mod own_signature;
 mod policy;
+mod product;
 
 use std::io;
 use std::net::IpAddr;
 
 use self::closing::Closing;
 use self::keys::KeyFiles;
+pub(super) use self::product::Product;
 use super::drafting::{secret_in, takes_any_password, upstream_tls};
 use super::location::{Location, own_listeners};
 use crate::clients::aws::Keys;
@@ -22,13 +25,6 @@ use crate::clients::http::{Login, s3_code};
 use crate::endpoint::Endpoint;
 use crate::setup::draft::existing::Listener;
 use crate::setup::draft::{Draft, Position, Yaml, yaml};
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Product {
-    Minio,
-    Amazon,
-    Other,
-}
 
 /// The listener for some buckets.
 struct Entrance {
@@ -44,8 +40,10 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
         return Ok(());
     };
     for bucket in buckets {
+        host::refuse_bucket_in_host(bucket).await?;
         check(bucket).await?;
     }
+    let product = Product::of(first).await?;
     let keys = permanent_keys(draft, first)?;
     // The `Host` that the job must sign, if the name of the local port won't do.
     let host = match keys {
@@ -53,8 +51,8 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
         None => own_signature::needed_host(first).await?,
     };
     let entrance = match listener_to_extend(draft, buckets, keys)? {
-        Some(listener) => extend(draft, &listener, buckets)?,
-        None => add_listener(draft, buckets, keys, host.as_deref())?,
+        Some(listener) => extend(draft, &listener, buckets, product)?,
+        None => add_listener(draft, (buckets, product), keys, host.as_deref())?,
     };
     let via = match &host {
         Some(host) => own_signature::by_proxy(draft, first, host, &entrance.address)?,
@@ -68,11 +66,7 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
     let places: Vec<_> = buckets.iter().map(|bucket| bucket.in_words("bucket")).collect();
     draft.steps.found.push(format!(
         "S3{} at {}, with {}",
-        if Product::of(first) == Product::Minio {
-            " (MinIO)"
-        } else {
-            ""
-        },
+        if product == Product::Minio { " (MinIO)" } else { "" },
         url.address(),
         places.join(" and ")
     ));
@@ -84,22 +78,24 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
             ""
         }
     ));
-    entrance.closing.add_step(draft, &entrance.name, buckets).await
+    entrance
+        .closing
+        .add_step(draft, &entrance.name, buckets, product)
+        .await
 }
 
 fn add_listener(
     draft: &mut Draft,
-    buckets: &[Location<'_>],
+    (buckets, product): (&[Location<'_>], Product),
     keys: Option<&Keys>,
     host: Option<&str>,
 ) -> io::Result<Entrance> {
     let url = buckets[0].url;
-    let product = Product::of(&buckets[0]);
     let name = draft.unique("s3");
     let of_job = keys
         .map(|keys| KeyFiles::add(draft, &format!("{name}-job"), keys))
         .transpose()?;
-    let closing = Closing::of_new(draft, &name, &buckets[0], keys)?;
+    let closing = Closing::of_new(draft, &name, (&buckets[0], product), keys)?;
     let of_gate = match &closing {
         _ if draft.wishes.role.source().is_some() => None,
         Closing::OwnUser { of_gate } => of_gate.as_ref(),
@@ -113,7 +109,7 @@ fn add_listener(
             clients: Vec::from_iter(of_job.iter().map(|files| yaml! { name: "job", s3: files.keys() })),
             upstream: yaml! {
                 url: url.for_upstream(""),
-                host: host.filter(|_| product != Product::Amazon),
+                host: host.filter(|_| !product.is_amazon()),
                 tls: upstream_tls(draft, url)?,
                 credentials: credentials.transpose()?,
                 referer_file: closing.referer_file(),
@@ -128,12 +124,17 @@ fn add_listener(
     })
 }
 
-fn extend(draft: &mut Draft, listener: &Listener, buckets: &[Location<'_>]) -> io::Result<Entrance> {
+fn extend(
+    draft: &mut Draft,
+    listener: &Listener,
+    buckets: &[Location<'_>],
+    product: Product,
+) -> io::Result<Entrance> {
     let rules = rules(draft, &listener.name, buckets);
     Ok(Entrance {
         name: listener.name.clone(),
         address: draft.extend(listener, rules, Position::Last),
-        closing: Closing::of_existing(draft, listener, Product::of(&buckets[0]))?,
+        closing: Closing::of_existing(draft, listener, product)?,
     })
 }
 
@@ -250,26 +251,6 @@ fn rules(draft: &mut Draft, listener: &str, buckets: &[Location<'_>]) -> Vec<Yam
         rules.extend((!pattern.contains('/')).then(|| rule("bucket", format!("/{pattern}"))));
     }
     rules
-}
-
-impl Product {
-    fn of(bucket: &Location<'_>) -> Product {
-        Product::named(bucket.server())
-    }
-
-    /// `server` is that field of an answer.
-    fn named(server: &str) -> Product {
-        match server {
-            "AmazonS3" => Product::Amazon,
-            _ if server.starts_with("MinIO") => Product::Minio,
-            _ => Product::Other,
-        }
-    }
-
-    /// Whether its policies are known to have `aws:Referer`.
-    fn has_conditions(self) -> bool {
-        self != Product::Other
-    }
 }
 
 const VARIABLE: &str = "AWS_ENDPOINT_URL_S3";

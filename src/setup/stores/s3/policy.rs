@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::Product;
 use crate::setup::draft::existing::Listener;
 
-/// Buckets and folders, as a policy names them.
+/// Buckets and folders, as a policy names them behind the start of an ARN.
 pub(super) struct Places(BTreeSet<String>);
 
 impl Places {
@@ -21,9 +21,9 @@ impl Places {
                 name.split('/')
                     .next()
                     .filter(|bucket| !bucket.contains('*'))
-                    .map(arn),
+                    .map(str::to_owned),
             );
-            names.insert(arn(&name));
+            names.insert(name);
         }
         Places(names)
     }
@@ -54,13 +54,9 @@ impl Places {
         if let Some(secret) = secret {
             statement["Condition"] = json!({ "StringNotEquals": { "aws:Referer": secret } });
         }
-        statement["Resource"] = json!(self.0);
+        statement["Resource"] = self.0.iter().map(|name| product.arn(name)).collect();
         json!({ "Version": "2012-10-17", "Statement": [statement] })
     }
-}
-
-fn arn(name: &str) -> String {
-    format!("arn:aws:s3:::{name}")
 }
 
 /// `{{` and `}}` are braces. A dollar sign could begin a variable of the policy, and `?` stands for any one character.
@@ -85,7 +81,7 @@ const WRITES: &str = "PutObject DeleteObject DeleteObjectVersion AbortMultipartU
 
 #[cfg(test)]
 mod tests {
-    use super::{Places, arn};
+    use super::Places;
 
     #[test]
     fn the_places_cover_each_path_and_its_bucket() {
@@ -98,7 +94,7 @@ mod tests {
         ] {
             assert_eq!(
                 Places::of([path]).0,
-                wanted.iter().copied().map(arn).collect(),
+                wanted.iter().copied().map(str::to_owned).collect(),
                 "{path}"
             );
         }

@@ -162,19 +162,25 @@ impl<'u> Account<'u> {
         )
     }
 
-    /// To find the primary among several servers, the gate logs in to `database` by itself.
-    pub fn upstream(&self, draft: &mut Draft, listener: &str, database: &str) -> io::Result<Yaml> {
+    /// To find the primary among several servers, the gate logs in to `database` by itself. `gate_user` has the keys for that.
+    pub fn upstream(
+        &self,
+        draft: &mut Draft,
+        listener: &str,
+        database: &str,
+        gate_user: Option<Yaml>,
+    ) -> io::Result<Yaml> {
         let tls = upstream_tls(draft, &self.server)?;
-        if self.server.for_each_host().len() == 1 {
-            return Ok(yaml! { url: self.server.for_upstream(""), tls: tls });
+        let is_alone = self.server.for_each_host().len() == 1;
+        let keys = yaml! { url: self.server.for_upstream(if is_alone { "" } else { database }), tls: tls };
+        if is_alone || gate_user.is_some() {
+            return Ok(keys.and(gate_user.unwrap_or(yaml! {})));
         }
         let file = self
             .password
             .as_ref()
             .map(|password| draft.secret(&format!("{listener}-password"), password));
-        Ok(
-            yaml! { url: self.server.for_upstream(database), tls: tls, username: &*self.user, password_file: file.transpose()? },
-        )
+        Ok(keys.and(yaml! { username: &*self.user, password_file: file.transpose()? }))
     }
 
     /// The rules for the databases of its URLs. The one in the resource's name needs none beside a rule for all databases.
@@ -259,14 +265,16 @@ impl<'u> Account<'u> {
         Ok(())
     }
 
-    pub fn lock_database(&self) -> String {
-        format!("{}_locks", self.databases[0])
-    }
-
     /// The first store with a place for the lock gets it.
-    pub fn offer_lock(&self, draft: &mut Draft, user: &str, client: &str, statements: &str) {
+    pub fn offer_lock(
+        &self,
+        draft: &mut Draft,
+        (user, database): (&str, &str),
+        client: &str,
+        statements: &str,
+    ) {
         draft.steps.lock.get_or_insert(LockStep {
-            url: self.urls[0].for_job(user, &self.lock_database()),
+            url: self.urls[0].for_job(user, database),
             preparation: format!(
                 "Give the lock its own database. In {client}, as the administrator of {}:\n    {statements}",
                 self.server.address()

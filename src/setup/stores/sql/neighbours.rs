@@ -1,11 +1,13 @@
-//! What the file of `init --add` has at a database server. A session can write wherever its account may, so two locks can
-//! share a server only with different accounts and different databases.
+//! What the file of `init --add` has at a database server. A session can write wherever its account may, so each lock needs
+//! its own accounts. Jobs can share a database: each has its own resource there, and they don't exclude each other.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use super::Account;
-use crate::setup::draft::Draft;
+use crate::endpoint::Protocol;
 use crate::setup::draft::existing::{Listener, Rule};
+use crate::setup::draft::{Draft, Yaml, yaml};
 
 #[derive(Default)]
 pub(in crate::setup::stores) struct Neighbours {
@@ -13,27 +15,38 @@ pub(in crate::setup::stores) struct Neighbours {
     pub resource: Option<String>,
     /// The listener that takes all accounts of this job.
     pub own: Option<Listener>,
-    /// The databases that other jobs have named.
+    /// The databases that only other jobs have named.
     pub databases: Vec<String>,
+    /// Those that this job has named too.
+    shared: BTreeSet<String>,
+    /// The keys of `upstream` with the gate's own user, if a listener at the server has one.
+    pub gate_user: Option<Yaml>,
 }
 
 impl Neighbours {
-    /// It is an error if another lock has one of these accounts or databases.
+    /// It is an error if another lock has one of these accounts.
     pub async fn of(draft: &mut Draft, accounts: &[Account<'_>]) -> io::Result<Neighbours> {
         let server = &accounts[0].server;
         let addresses: Vec<_> = server.for_each_host().iter().map(|one| one.address()).collect();
         let mut found = Neighbours::default();
+        let mut has_other_job = false;
         for listener in draft.existing.at(server.protocol, &addresses, None).await {
             for rule in listener.fenced() {
                 let is_own = draft.owns(&rule.owner);
                 for account in accounts {
                     check(&listener, rule, account, is_own)?;
                 }
+                has_other_job |= !is_own;
+                let mut named = accounts.iter().flat_map(|account| &account.databases);
                 match is_own {
                     true => found.resource = rule.resource().map(str::to_owned),
+                    false if let Some(shared) = named.find(|database| has(rule, database)) => {
+                        found.shared.insert(shared.clone());
+                    }
                     false => found.databases.extend(named_database(rule).map(str::to_owned)),
                 }
             }
+            found.gate_user = found.gate_user.or_else(|| gate_user(&listener));
             let takes = |account: &Account<'_>| {
                 listener
                     .fenced()
@@ -49,30 +62,71 @@ impl Neighbours {
                 server.address()
             ));
         }
+        if !found.shared.is_empty() {
+            draft.steps.risk(format!(
+                "{}: jobs in the database {} don't exclude each other. Those that write the same rows need one lock.",
+                server.address(),
+                Vec::from_iter(found.shared.iter().map(String::as_str)).join(" or ")
+            ));
+        }
+        if has_other_job && found.gate_user.is_none() {
+            draft.steps.note(advice_for_crashes(accounts));
+        }
         Ok(found)
+    }
+
+    /// Each account that may use a lock's database could take all its locks, so no two jobs get the same one.
+    pub fn lock_database(&self, account: &Account<'_>) -> String {
+        match &account.databases[0] {
+            shared if self.shared.contains(shared) => format!("{shared}_{}_locks", account.user),
+            own => format!("{own}_locks"),
+        }
     }
 }
 
 fn check(listener: &Listener, rule: &Rule, account: &Account<'_>, is_own: bool) -> io::Result<()> {
-    let has_user = rule.may_take("user", &account.user);
-    let has = |database: &&String| match rule.condition("database") {
-        Some(_) => rule.may_take("database", database),
-        None => named_database(rule) == Some(database),
-    };
-    let database = account.databases.iter().find(has);
-    match database.map(|database| format!("the database {database}")) {
-        Some(what) if is_own && has_user => Err(listener.has_already(rule, &what)),
-        _ if is_own => Ok(()),
-        Some(what) => Err(listener.shared(rule, &what, "Give each job a database of its own")),
-        None if has_user => {
-            let what = format!(
-                "the account {}, whose sessions can write to each of its databases",
-                account.user
-            );
-            Err(listener.shared(rule, &what, "Give each job an account of its own"))
-        }
+    if !rule.may_take("user", &account.user) {
+        return Ok(());
+    }
+    if !is_own {
+        let what = format!("the account {}", account.user);
+        let cure = match rule.condition("user") {
+            Some(_) => "Give each job an account of its own",
+            None => "Give each job an account of its own and write it into `match.user` of its rules",
+        };
+        return Err(listener.shared(rule, &what, cure));
+    }
+    match account.databases.iter().find(|database| has(rule, database)) {
+        Some(database) => Err(listener.has_already(rule, &format!("the database {database}"))),
         None => Ok(()),
     }
+}
+
+fn has(rule: &Rule, database: &str) -> bool {
+    match rule.condition("database") {
+        Some(_) => rule.may_take("database", database),
+        None => named_database(rule) == Some(database),
+    }
+}
+
+/// To find a primary, `init` gives the gate the job's own account. That can't end the sessions of another job.
+fn gate_user(listener: &Listener) -> Option<Yaml> {
+    let user = listener.upstream["username"].as_str()?;
+    let is_of_job = listener.fenced().any(|rule| rule.condition("user") == Some(user));
+    (!is_of_job).then(|| yaml! { username: user, password_file: listener.upstream["password_file"].as_str() })
+}
+
+fn advice_for_crashes(accounts: &[Account<'_>]) -> String {
+    let server = &accounts[0].server;
+    let rights = match server.protocol {
+        Protocol::Postgres => "pg_read_all_stats and pg_signal_backend",
+        _ => "CONNECTION ADMIN (MySQL: CONNECTION_ADMIN) and PROCESS",
+    };
+    format!(
+        "{}: give the gate a user with {rights}, in upstream.username and upstream.password_file of each listener.\n\
+         Otherwise one job waits for another's old session after a crash of the gate.",
+        server.address()
+    )
 }
 
 /// A rule for all databases of an account has the job's first one in its resource.

@@ -1,0 +1,134 @@
+//! The fields that a bucket's policy can demand of a write, such as one for encryption. The store denies a write without
+//! them in the same words as a lock-down does, so a denial counts only after these were tried.
+
+use bytes::Bytes;
+use hyper::Response;
+use serde_json::Value;
+
+use crate::clients::http::s3_code;
+
+/// The fields of one try.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Demand(Vec<(String, String)>);
+
+impl Demand {
+    /// The tries, in their order. `policy` is the store's answer to a read of the bucket's policy, which the job often may not make.
+    pub fn all(policy: Option<&Response<Bytes>>, has_tls: bool) -> Vec<Demand> {
+        let policy: Value = policy
+            .and_then(|answer| serde_json::from_slice(answer.body()).ok())
+            .unwrap_or_default();
+        let named = named_in(&policy);
+        let usual: [&[_]; 3] = [&[], &[(ENCRYPTION, "AES256")], &[(ENCRYPTION, "aws:kms")]];
+        // Stores take a key of the client only over TLS.
+        let usual = usual.into_iter().chain(has_tls.then_some(&OWN_KEY[..]));
+        let mut all = Vec::new();
+        for demand in usual.map(|fields| named.and(fields)) {
+            if !demand.0.is_empty() && !all.contains(&demand) {
+                all.push(demand);
+            }
+        }
+        all
+    }
+
+    /// A write needs all fields, and a read only the client's key.
+    pub fn fields(&self, method: &str) -> impl Iterator<Item = (&str, &str)> {
+        let all = self.0.iter().map(|(name, value)| (&**name, &**value));
+        let (writes, reads) = (method == "PUT", method == "GET");
+        all.filter(move |(name, _)| writes || reads && OWN_KEY.iter().any(|(own, _)| own == name))
+    }
+
+    /// For a sentence about a PUT.
+    pub fn in_words(&self) -> String {
+        let names = Vec::from_iter(self.0.iter().map(|(name, _)| &**name));
+        String::from_iter(names.first().map(|_| format!(" and {}", names.join(", "))))
+    }
+
+    /// These fields, in place of any with the same names.
+    fn and(&self, fields: &[(&str, &str)]) -> Demand {
+        let mut all = self.0.clone();
+        all.retain(|(name, _)| fields.iter().all(|(other, _)| other != name));
+        all.extend(
+            fields
+                .iter()
+                .map(|(name, value)| ((*name).into(), (*value).into())),
+        );
+        Demand(all)
+    }
+}
+
+pub(super) fn is_denied(answer: &Response<Bytes>) -> bool {
+    s3_code(answer) == Some("AccessDenied")
+}
+
+/// The target that reads the policy of the bucket in which this path lies.
+pub(super) fn policy_of(encoded_path: &str) -> String {
+    format!("/{}?policy", encoded_path.split('/').nth(1).unwrap_or_default())
+}
+
+/// Each field for which a statement denies all other values, or allows only these, with the first value.
+fn named_in(policy: &Value) -> Demand {
+    let mut found = Demand::default();
+    for statement in one_or_more(&policy["Statement"]) {
+        let wanted = if statement["Effect"] == "Deny" {
+            "NotEquals"
+        } else {
+            "StringEquals"
+        };
+        let operators = statement["Condition"].as_object().into_iter().flatten();
+        let conditions = operators.filter(|(operator, _)| operator.contains(wanted));
+        for (key, values) in conditions.filter_map(|(_, keys)| keys.as_object()).flatten() {
+            let key = key.to_ascii_lowercase();
+            let name = key.strip_prefix("s3:").filter(|name| FIELDS.contains(name));
+            if let Some(field) = name.zip(one_or_more(values).first().and_then(Value::as_str)) {
+                found = found.and(&[field]);
+            }
+        }
+    }
+    found
+}
+
+fn one_or_more(value: &Value) -> &[Value] {
+    value
+        .as_array()
+        .map_or(std::slice::from_ref(value), Vec::as_slice)
+}
+
+const ENCRYPTION: &str = "x-amz-server-side-encryption";
+/// None of these makes a write touch another object.
+const FIELDS: [&str; 4] = [
+    ENCRYPTION,
+    "x-amz-server-side-encryption-aws-kms-key-id",
+    "x-amz-acl",
+    "x-amz-storage-class",
+];
+/// The key has 32 zeros. It protects only a scratch file.
+const OWN_KEY: [(&str, &str); 3] = [
+    ("x-amz-server-side-encryption-customer-algorithm", "AES256"),
+    (
+        "x-amz-server-side-encryption-customer-key",
+        "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=",
+    ),
+    (
+        "x-amz-server-side-encryption-customer-key-md5",
+        "cLyPS3KoaSFGi/joRB3OUQ==",
+    ),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_first_try_has_what_a_readable_policy_demands() {
+        let policy = r#"{"Statement": [
+            {"Effect": "Deny", "Condition": {"StringNotEquals": {"s3:x-amz-server-side-encryption": ["aws:kms"], "aws:Referer": "a"}}},
+            {"Effect": "Deny", "Condition": {"ArnNotEqualsIfExists": {"s3:x-amz-server-side-encryption-aws-kms-key-id": "arn:1"}}},
+            {"Effect": "Deny", "Condition": {"StringEquals": {"s3:x-amz-acl": "public-read"}}},
+            {"Effect": "Allow", "Condition": {"StringEquals": {"s3:x-amz-copy-source": "a/b"}}}]}"#;
+        let all = Demand::all(Some(&Response::new(policy.into())), false);
+        let first = Vec::from_iter(all[0].fields("PUT"));
+        assert_eq!(first, [(ENCRYPTION, "aws:kms"), (FIELDS[1], "arn:1")]);
+        assert_eq!(all[0].fields("GET").count(), 0);
+        assert_eq!([false, true].map(|tls| Demand::all(None, tls).len()), [2, 3]);
+    }
+}

@@ -1,0 +1,55 @@
+//! Finds out whether a URL has its bucket in the host name. The gate would then send that bucket a second time, in the path.
+
+use std::io;
+use std::net::IpAddr;
+
+use super::super::location::Location;
+use crate::clients::http::{s3_bucket, s3_code};
+use crate::locks::random_id;
+use crate::setup::draft::shell;
+
+/// The error names the URL to use.
+pub(super) async fn refuse_bucket_in_host(place: &Location<'_>) -> io::Result<()> {
+    let url = place.url;
+    let name = url.server_name().to_ascii_lowercase();
+    if !name.contains('.') || name.parse::<IpAddr>().is_ok() {
+        return Ok(());
+    }
+    let Some((bucket, domain)) = bucket_in(&name, place).await? else {
+        return Ok(());
+    };
+    let path = format!("{bucket}/{}", place.path);
+    let own = url.for_job("", path.trim_end_matches('/'));
+    let at = own.to_ascii_lowercase().find(&name).unwrap_or_default();
+    Err(io::Error::other(format!(
+        "the bucket {bucket} is in the host name; give init {} in place of this URL",
+        shell(&format!("{}{domain}{}", &own[..at], &own[at + name.len()..]))
+    )))
+}
+
+/// Reads a file of a bucket that doesn't exist. The error shows which bucket the store has looked for.
+async fn bucket_in<'n>(name: &'n str, place: &Location<'_>) -> io::Result<Option<(&'n str, &'n str)>> {
+    let missing = format!("fencegate-init-{}", random_id()).to_ascii_lowercase();
+    let answer = place.get(&place.login, &format!("/{missing}/file")).await?;
+    Ok(match (s3_bucket(&answer), s3_code(&answer)) {
+        (Some(bucket), _) if bucket == missing => None,
+        (Some(bucket), _) if let Some(domain) = name.strip_prefix(&format!("{bucket}.")) => {
+            Some((&name[..bucket.len()], domain))
+        }
+        (_, Some("NoSuchBucket")) => None,
+        (_, Some("NoSuchKey")) if lists_files(place).await? => as_at_amazon(name).or(name.split_once('.')),
+        _ => as_at_amazon(name),
+    })
+}
+
+/// Whether the host's root is a bucket, as far as the job may see that.
+async fn lists_files(place: &Location<'_>) -> io::Result<bool> {
+    let root = place.get(&place.login, "/?max-keys=1").await?;
+    Ok(memchr::memmem::find(root.body(), b"<ListBucketResult").is_some() || root.status() == 403)
+}
+
+/// `BUCKET.s3.…` or `BUCKET.s3-…`.
+fn as_at_amazon(name: &str) -> Option<(&str, &str)> {
+    let at = name.rfind(".s3.").max(name.rfind(".s3-"))?;
+    Some((&name[..at], &name[at + 1..]))
+}
