@@ -51,7 +51,7 @@
 //!  7 marks/ledger/             where marks are durable: in a file, in etcd or in memory
 //!  6 config/ observe/          from the text of a configuration to checked settings; logs, metrics and events
 //!    setup/                    the steps of `init`, `verify` and `bypass`; one trait, with a folder for each store
-//!  5 hold/                     runs a job under a lock, and adds the lock's number to its writes. In it, `verdict/` is pure
+//!  5 hold/                     runs a job under a lock, and adds the lock's token to its writes. In it, `verdict/` is pure
 //!  4 locks/                    lock services: take a lock, keep it, give it back, and read its number
 //!    decide/                   decisions without input or output
 //!  3 clients/                  our own connections to HTTP, Redis, etcd, PostgreSQL and MySQL, and their one error

@@ -38,7 +38,7 @@ pub enum Reason {
     Draining,
     /// The mark could not be made durable.
     StoreUnavailable,
-    /// This instance doesn't own the store, so it may not admit writes.
+    /// This instance doesn't own the marks, so it may not admit writes.
     NotOwner,
     /// Too many requests are waiting.
     Overloaded,

@@ -4,7 +4,6 @@ use super::failed::{Failed, print};
 use crate::setup::guard::{Guard, Migration, Pattern, Policy, Product, TableName};
 
 #[derive(clap::Args)]
-#[command(after_help = "Example: fencegate guard postgres orders 'order/{id}' > V2__guard.sql")]
 pub(super) struct Arguments {
     /// The kind of server.
     #[arg(value_enum)]

@@ -1,6 +1,5 @@
 //! `fencegate lock-down`: prints the lock-down that belongs to a configuration, or runs one of its scripts.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use ipnet::IpNet;
@@ -16,9 +15,8 @@ pub(super) struct Arguments {
     /// The listeners whose stores are meant. If left out, all.
     #[arg(value_name = "LISTENER")]
     listeners: Vec<String>,
-    /// The configuration.
-    #[arg(short, long, value_name = "FILE", default_value = "fence.yaml")]
-    config: PathBuf,
+    #[command(flatten)]
+    file: super::Configured,
     /// The way back: open the stores to the job again.
     #[arg(long)]
     undo: bool,
@@ -43,7 +41,10 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let runtime = super::runtime()?;
     if arguments.migrate {
         let request = arguments.request()?;
-        runtime.block_on(init::migrate(&arguments.config, &arguments.chosen(&request)?))?;
+        runtime.block_on(init::migrate(
+            &arguments.file.config,
+            &arguments.chosen(&request)?,
+        ))?;
     }
     let request = arguments.request()?;
     let (steps, failures) = runtime.block_on(steps_of(&request, &arguments.chosen(&request)?));
@@ -79,9 +80,9 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
 
 impl Arguments {
     fn request(&self) -> Result<Request, Failed> {
-        let config = super::load_for_client(&self.config)?;
+        let config = super::load_for_client(&self.file.config)?;
         let request =
-            Existing::read(config.as_json()).and_then(|existing| Request::new(&self.config, existing));
+            Existing::read(config.as_json()).and_then(|existing| Request::new(&self.file.config, existing));
         let mut request = request.map_err(|error| Failed::now(error.to_string()))?;
         request.direction = if self.undo {
             Direction::Open

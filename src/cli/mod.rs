@@ -6,6 +6,7 @@ mod bypass;
 mod check;
 #[cfg(feature = "demo")]
 pub mod demo;
+mod examples;
 mod explain;
 mod failed;
 mod fences;
@@ -69,7 +70,7 @@ enum Verb {
     Reload(reload::Arguments),
     /// Say whether a running gate is alive.
     Health(health::Arguments),
-    /// Run a command while it holds a lock, and give its writes the lock's number.
+    /// Run a command while it holds a lock, and give its writes the lock's token.
     Hold(hold::Arguments),
     /// Print the steps that close the stores of a configuration to direct writes, or the way back.
     LockDown(lock_down::Arguments),
@@ -79,7 +80,7 @@ enum Verb {
     Verify(verify::Arguments),
     /// Try a harmless write directly at the store, and say whether a job could go past the gate.
     Bypass(bypass::Arguments),
-    /// Inspect, export and import the marks of the configured store while no gate runs on it.
+    /// Inspect, export and import the marks while no gate runs on them.
     Store(store::Arguments),
     /// Make shell completions or manual pages.
     #[command(subcommand)]
@@ -100,7 +101,7 @@ enum Verb {
 #[derive(clap::Args)]
 struct Configured {
     /// The configuration.
-    #[arg(short, long, value_name = "FILE")]
+    #[arg(short, long, value_name = "FILE", default_value = USUAL_FILE)]
     config: PathBuf,
 }
 
@@ -110,11 +111,15 @@ pub fn run() -> ExitCode {
     // First of all: every verb can write to files, and a write above the file size limit would kill the
     // process.
     server::outlive_size_limit();
-    let matches = with_home(Arguments::command()).try_get_matches();
+    let matches = with_home(command()).try_get_matches();
     match matches.and_then(|matches| Arguments::from_arg_matches(&matches)) {
         Ok(arguments) => execute(arguments.verb).unwrap_or_else(|failed| failed.report()),
         Err(error) => refuse_arguments(&error),
     }
+}
+
+fn command() -> Command {
+    examples::add_to(Arguments::command())
 }
 
 /// Lets every path begin with `~/`. A shell doesn't replace it in `--config=~/x`, and systemd never does.
@@ -143,7 +148,7 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
         Verb::Check(arguments) => check::run(&arguments),
         Verb::Explain(arguments) => explain::run(&arguments),
         Verb::Fences(arguments) => fences::run(&arguments),
-        Verb::Generate(verb) => generate::run(&verb, &Arguments::command()),
+        Verb::Generate(verb) => generate::run(&verb, &command()),
         Verb::Guard(arguments) => guard::run(arguments),
         Verb::Health(arguments) => health::run(&arguments),
         Verb::Init(arguments) => init::run(&arguments),
@@ -211,6 +216,8 @@ fn runtime() -> Result<Runtime, Failed> {
     task::runtime().map_err(|error| Failed::now(format!("the async runtime can't be started: {error}")))
 }
 
+/// The configuration that `init` writes.
+const USUAL_FILE: &str = "fence.yaml";
 /// The verb failed while it ran.
 const FAILED: u8 = 1;
 /// The configuration or the arguments are wrong.

@@ -27,7 +27,7 @@ use crate::server;
 pub(super) struct Arguments {
     #[command(subcommand)]
     verb: Verb,
-    /// Use the store in this folder instead of the configured one.
+    /// Use the marks in this folder instead of the configured ones.
     #[arg(long, global = true, value_name = "FOLDER")]
     folder: Option<PathBuf>,
 }
@@ -41,7 +41,7 @@ struct Configured {
 
 #[derive(clap::Subcommand)]
 enum Verb {
-    /// Show what the store holds.
+    /// Show the marks, the floors and the latest resets.
     Inspect {
         #[command(flatten)]
         configured: Configured,
@@ -66,7 +66,7 @@ enum Verb {
         #[arg(long)]
         without_memos: bool,
     },
-    /// Read an exported file into the store. Marks only go up.
+    /// Read an exported file. Marks only go up.
     Import {
         #[command(flatten)]
         configured: Configured,
@@ -112,7 +112,7 @@ struct Snapshot {
     memos: MemoEntries,
     /// The version of the format that the store is written in.
     format: u32,
-    /// The instance that owns the store now, and can still change it.
+    /// The instance that owns the marks now, and can still change them.
     owner: Option<String>,
     /// Other facts about the store, by their names in the JSON.
     details: Vec<(&'static str, String)>,
@@ -167,7 +167,7 @@ fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<(Location, Opt
         return Ok((Location::File(folder.to_owned()), config));
     }
     let config =
-        config.ok_or_else(|| Failed::wrong("name the store with --config FILE or --folder FOLDER"))?;
+        config.ok_or_else(|| Failed::wrong("name the marks with --config FILE or --folder FOLDER"))?;
     let (config, warnings) = super::load(config)?;
     for mut warning in warnings.into_iter().filter(super::is_about_the_folder) {
         warning.message.insert_str(0, "warning: ");
@@ -214,7 +214,7 @@ fn export(location: &Location, to: &Path, without_memos: bool) -> Result<(), Fai
     );
     if let Some(owner) = snapshot.owner {
         eprintln!(
-            "{} owns the store and can still change it; don't move the marks with this export",
+            "{} owns the marks and can still change them; don't move the marks with this export",
             plain(&owner)
         );
     }
@@ -249,7 +249,7 @@ fn import(location: &Location, marks_id: Option<&MarksId>, from: &Path, dry_run:
     let (plan, done) = if dry_run {
         let snapshot = location.read()?;
         if let Some(owner) = snapshot.as_ref().and_then(|snapshot| snapshot.owner.as_ref()) {
-            eprintln!("{} owns the store; stop it before the import", plain(owner));
+            eprintln!("{} owns the marks; stop it before the import", plain(owner));
         }
         let held = snapshot.map(|snapshot| snapshot.whole).unwrap_or_default();
         (Plan::new(&held, &export.whole)?, "would be imported")

@@ -72,7 +72,7 @@ pub(crate) enum ChoiceError {
     )]
     SameName { shown: String },
     #[error(
-        "the names and numbers of these locks can take {list_len} bytes, and a gate reads at most \
+        "the names and tokens of these locks can take {list_len} bytes, and a gate reads at most \
          {LIST_BYTES_MAX}; choose shorter names"
     )]
     ListLength { list_len: usize },
@@ -98,7 +98,7 @@ pub(super) fn follow(options: &Options, pattern: &str) -> Result<(Followed, Vec<
     let mut warnings = Vec::new();
     if pattern.chars().all(|sign| sign == '*') {
         warnings
-            .push("--identity matches every process, so the command can get another leader's number".into());
+            .push("--identity matches every process, so the command can get another leader's token".into());
     }
     let (election, own_name) = locks::follow(&wanted.url, wanted.name.as_deref(), identity, &mut warnings)?;
     let name = wanted.name_for_gate(options, own_name)?;

@@ -105,8 +105,8 @@ impl Claim {
     fn refused(&self, refusal: &Refusal, term: &Term) -> Stop {
         let is_stale = refusal.reason == Some(Reason::StaleToken);
         let advice = if is_stale && !refusal.is_gone_back() {
-            ". Another lock guards this resource too, or its earlier numbers came from another lock service: \
-            then `fencegate fences reset` lets the new numbers in. After a restore of the service, use `fences reset-service`"
+            ". Another lock guards this resource too, or its earlier tokens came from another lock service: \
+            then `fencegate fences reset` lets the new tokens in. After a restore of the service, use `fences reset-service`"
         } else if refusal.reason == Some(Reason::MissingToken) {
             "; name the header field that the rule reads with --header"
         } else {

@@ -110,7 +110,7 @@ async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String
             Err(trouble) => {
                 if !std::mem::replace(&mut is_silent, true) {
                     let meanwhile = match term.presented() {
-                        Some(_) => "the command keeps its number",
+                        Some(_) => "the command keeps its token",
                         None => "the command's requests wait",
                     };
                     say!("the lock service doesn't answer; {meanwhile}: {trouble}");
@@ -125,7 +125,7 @@ async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String
         match candidacy {
             Candidacy::Out(why) => return why,
             Candidacy::Leads { number, identity } if term.presented().is_none() => {
-                say!("the command leads as {identity:?}; its number is {number}");
+                say!("the command leads as {identity:?}; its token is {number}");
                 let held = Held {
                     name: name.clone(),
                     number,
@@ -137,9 +137,9 @@ async fn read(followed: &mut Followed, term: &Term, options: &Options) -> String
                 term.not_yet(question);
                 match &leader {
                     _ if last_leader.as_ref() == Some(&leader) => {}
-                    Some(leader) => say!("the command has no number yet; the leader is {leader:?}"),
+                    Some(leader) => say!("the command has no token yet; the leader is {leader:?}"),
                     None => say!(
-                        "the command has no number yet; this URL's election has no leader with an identity"
+                        "the command has no token yet; this URL's election has no leader with an identity"
                     ),
                 }
                 last_leader = Some(leader);

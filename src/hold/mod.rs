@@ -1,4 +1,4 @@
-//! `fencegate hold`: runs a command while it holds a lock, and adds the lock's number to every write of the
+//! `fencegate hold`: runs a command while it holds a lock, and adds the lock's token to every write of the
 //! command. The command needs no change.
 //!
 //! [`hold`] takes the locks one after the other (`choice.rs`, `taking.rs`), and renews them from then on

@@ -119,7 +119,7 @@ impl NotTaken {
         match holder {
             Ok(Some(number)) => Stop::new(
                 BUSY,
-                format!("another process has {shown}; its number is {number}"),
+                format!("another process has {shown}; its token is {number}"),
             ),
             Ok(None) => Stop::new(BUSY, format!("another process has {shown}")),
             Err(cause) => Stop::failed(format!("{shown} can't be taken: {cause}")),

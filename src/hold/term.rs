@@ -150,7 +150,7 @@ impl Term {
                 }
             },
             Some(own) if is(Reason::MalformedToken) && own.list().is_some() => {
-                ". Several locks need a gate of version 0.3.0 or newer, and rules with the format of each lock's numbers"
+                ". Several locks need a gate of version 0.3.0 or newer, and rules with the format of each lock's tokens"
             }
             Some(_) | None => "",
         }

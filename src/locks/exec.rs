@@ -80,7 +80,7 @@ impl Leadership {
         number.map(Some).ok_or_else(|| {
             let shown: String = text.trim().chars().take(60).collect();
             Trouble::Refused(format!(
-                "the command printed {shown:?}, and not a number, as 34 or 3.7"
+                "the command printed {shown:?}, and not a token, as 34 or 3.7"
             ))
         })
     }

@@ -197,7 +197,7 @@ const ENDED: &str = "its place at the head of the election's queue is gone";
 const MISSED: &str = "it may have had a term that hold has not seen";
 const TWICE: &str = "two contenders match --identity: the command has joined the election anew, or the pattern also \
                      matches another process";
-const WENT_BACK: &str = "the numbers of the lock service have gone back; it was restored or replaced";
+const WENT_BACK: &str = "the tokens of the lock service have gone back; it was restored or replaced";
 
 #[cfg(test)]
 mod tests;

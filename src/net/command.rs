@@ -1,4 +1,4 @@
-//! Runs a command that answers a question, such as a leader's number or a role's keys. It is never a part of a job.
+//! Runs a command that answers a question, such as a leader's token or a role's keys. It is never a part of a job.
 
 use std::io;
 use std::pin::pin;

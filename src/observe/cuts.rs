@@ -19,11 +19,11 @@ pub(crate) enum CutReason {
     DelaysHolder,
     #[error("the client did not read an answer of the gate's own within 10s")]
     MessageUnread,
-    #[error("the backend's answer did not go on within upstream.response_timeout")]
+    #[error("the store's answer did not go on within upstream.response_timeout")]
     AnswerPaused,
-    #[error("the backend began its answer before it had the whole write, and did not go on with it")]
+    #[error("the store began its answer before it had the whole write, and did not go on with it")]
     EarlyAnswerPaused,
-    #[error("the backend's answer broke off")]
+    #[error("the store's answer broke off")]
     AnswerBroke,
     #[error("the request's body is malformed, or stopped for longer than limits.idle_timeout")]
     RequestBroke,

@@ -308,7 +308,7 @@ impl Metrics {
                 "drain",
                 "From a higher token's arrival until its mark is open",
             ),
-            commit_seconds: register_seconds(&mut registry, "store_commit", "One commit of the store"),
+            commit_seconds: register_seconds(&mut registry, "store_commit", "One commit of the marks"),
             upstream_seconds: register_seconds(
                 &mut registry,
                 "upstream",

@@ -1,5 +1,5 @@
 //! The messages of the log lines that `fencegate fences history` reads. Logs are kept for a long time: if a
-//! text here changes, the command no longer finds the lines that earlier versions wrote.
+//! text here changes, add the earlier one to `cli/fences/history/older.rs`.
 
 /// A higher mark is durable.
 pub const RAISED: &str = "raised: a new holder has taken over";
@@ -33,8 +33,7 @@ pub const ELECTED: &str = "this instance is the owner now";
 /// A tenure begins with the wait after a crash.
 pub const ELECTED_AFTER_CRASH: &str = "this instance is the owner now; the owner before did not stop cleanly: raises wait until its last writes can no longer take effect";
 /// The lease was not renewed in time.
-pub const LAPSED: &str =
-    "this instance may no longer be the owner: all connections to the backends are reset";
+pub const LAPSED: &str = "this instance may no longer be the owner: all connections to the stores are reset";
 /// The lease was renewed after all.
 pub const REGAINED: &str = "this instance is still the owner, and goes on";
 /// A tenure ends.
@@ -44,7 +43,7 @@ pub const STARTED_AFTER_CRASH: &str =
     "the earlier run did not stop cleanly: raises wait until its last writes can no longer take effect";
 /// The process has begun without any mark.
 pub const NEW_STORE: &str =
-    "the store is new and empty: this is only safe if this backend was never fenced before";
+    "the gate has no marks yet: this is only safe if its stores were never fenced before";
 /// Lines were dropped before this one.
 pub const DROPPED: &str = "log lines are missing: the log could not be written fast enough, or not at all";
 /// Lines are left out after this one.

@@ -278,7 +278,7 @@ fn check_locks(own: &[Declared], theirs: &[Declared]) -> Result<(), String> {
     {
         None => Ok(()),
         Some(mine) => Err(format!(
-            "its key locks has another lock for the resource {:?}, so the gates would compare the numbers of two locks; \
+            "its key locks has another lock for the resource {:?}, so the gates would compare the tokens of two locks; \
              give this gate the locks of the running gates; to change them, reload each gate",
             mine.shape.as_str()
         )),

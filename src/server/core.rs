@@ -225,7 +225,7 @@ async fn run(mut messages: mpsc::UnboundedReceiver<Message>, connections: &Atomi
                     Ok((id, ())) => id,
                     Err(error) => {
                         if error.is_panic() {
-                            tracing::error!(%error, "the task of a connection has failed: the connection is closed, also towards the backend");
+                            tracing::error!(%error, "the task of a connection has failed: the connection is closed, also towards the store");
                         }
                         error.id()
                     }

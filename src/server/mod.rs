@@ -128,7 +128,7 @@ pub enum Failure {
     #[error("the system refuses something that fencegate needs to start: {0}")]
     System(#[from] std::io::Error),
     /// The store could not be closed cleanly.
-    #[error("the store could not be closed: {0}")]
+    #[error("the marks could not be closed: {0}")]
     Close(#[from] StoreError),
     /// Writes were still in flight or in doubt. The next start treats this as a crash.
     #[error(

@@ -31,7 +31,7 @@ pub struct Overtime {
 }
 
 impl Overtime {
-    /// Begins the first round. `is_shared` says whether other instances can own the store. `left` is the rest of
+    /// Begins the first round. `is_shared` says whether other instances can own the marks. `left` is the rest of
     /// `shutdown_timeout`.
     pub fn begin(keeper: &Keeper, config: &Config, is_shared: bool, left: Range<Instant>) -> Overtime {
         let now = left.start;

@@ -17,9 +17,9 @@ async fn probe_one(listener: Arc<Listener>, gate: Arc<dyn AnyGate>) {
     let found = gate.probe().await;
     let (listener, backend) = (&*listener.name, &listener.upstream);
     match found {
-        Ok(()) => tracing::debug!(listener, %backend, "the backend is reachable"),
+        Ok(()) => tracing::debug!(listener, %backend, "the store is reachable"),
         Err(amiss) => {
-            tracing::warn!(listener, %backend, problem = %amiss, "the backend can't be used as it is configured");
+            tracing::warn!(listener, %backend, problem = %amiss, "the store can't be used as it is configured");
         }
     }
 }

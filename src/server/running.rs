@@ -93,7 +93,7 @@ impl Running {
         tracing::debug!(
             files_max,
             ?shares,
-            "open files are divided between clients, backends and the admin address"
+            "open files are divided between clients, stores and the admin address"
         );
         limit_connections(shares.backends);
         limit_splice_pipes(shares.pipes);
@@ -304,7 +304,7 @@ impl Running {
             .map_err(|error| NotReloaded(error.to_string()))?;
         self.proof
             .prepare(&config.listeners, forget_old_names)
-            .map_err(|error| NotReloaded(format!("the new backends can't be recorded: {error}")))?;
+            .map_err(|error| NotReloaded(format!("the new stores can't be recorded: {error}")))?;
         let fresh = self.listeners.listen_anew(&config.listeners);
         let fresh = fresh.map_err(|failure| NotReloaded(failure.to_string()))?;
         // The last step that can fail, because from now on other gates count with the new rules.

@@ -38,7 +38,7 @@ pub struct Closer {
 }
 
 impl Closer {
-    /// Whether other instances can own the store.
+    /// Whether other instances can own the marks.
     pub fn is_shared(&self) -> bool {
         self.agent.is_some()
     }
@@ -143,7 +143,7 @@ pub fn open(config: &Config, on_pause: OnPause, metrics: &Arc<Metrics>) -> Resul
     }
     metrics
         .events
-        .ownership(Role::Active, "the store belongs to this instance alone");
+        .ownership(Role::Active, "the marks belong to this instance alone");
     Ok(Opened {
         current_keeper: CurrentKeeper::of_store(keeper, Arc::new(memos), Health::default()),
         shared: None,
@@ -207,7 +207,7 @@ fn share(
     let (tell, events) = unbounded_channel();
     metrics
         .events
-        .ownership(Role::Standby, "it has not owned the store yet");
+        .ownership(Role::Standby, "it has not owned the marks yet");
     metrics.owner.show();
     let agent = Agent::start_as(
         config.are_all_active(),

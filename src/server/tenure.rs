@@ -84,7 +84,7 @@ impl Tenures {
         }
         // The sender lives longer than this task, unless its thread has failed.
         Failure::OpenEtcd(OpenError::Failed(
-            "the thread of the store in etcd has ended by itself; this is a bug".to_owned(),
+            "the thread for the marks in etcd has ended by itself; this is a bug".to_owned(),
         ))
     }
 
@@ -151,7 +151,7 @@ impl Tenures {
         } else {
             tracing::warn!(fences = keeper.fences(), ?hold, "{}", record::ELECTED_AFTER_CRASH);
         }
-        self.note(Turn::Elected, "it owns the store");
+        self.note(Turn::Elected, "it owns the marks");
         self.hold = JoinSet::new();
         let ending = end_hold(Arc::clone(&keeper), self.settle_after.clone());
         self.hold.spawn(ending);

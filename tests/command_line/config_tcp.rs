@@ -140,7 +140,7 @@ fn keys_of_another_protocol_are_refused_by_its_name() {
         (
             "tcp://127.0.0.1:7000",
             "tcp://127.0.0.1",
-            "is not the URL of a backend",
+            "is not the URL of a store",
         ),
         (
             "tcp://127.0.0.1:7000",

@@ -189,7 +189,7 @@ fn refusals_and_risks_are_told_with_their_cure() {
     assert_says(
         &["--lock", &held, "--wait", "2s"],
         75,
-        &format!("its number is {number}"),
+        &format!("its token is {number}"),
     );
     set_alarm(AlarmAction::Deactivate);
     holder.finish();

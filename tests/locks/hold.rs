@@ -651,7 +651,7 @@ fn a_process_with_the_number_of_another_lock_does_not_get_through() {
     let output = holder.wait_with_output().unwrap();
     let printed = String::from_utf8(output.stderr).unwrap();
     assert!(
-        output.status.success() && printed.contains("the number of another lock"),
+        output.status.success() && printed.contains("the token of another lock"),
         "{printed}"
     );
     assert_eq!(stub.tokens().len(), 2);

@@ -67,7 +67,7 @@ fn take_over(lock: &str) -> Result<(), String> {
     assert_eq!(output.status.code(), Some(76));
     signal(&new, libc::SIGTERM);
     new.wait().unwrap();
-    let busy_names_it = after_time(&busy.1) == format!("{cause}; its number is {new_token}");
+    let busy_names_it = after_time(&busy.1) == format!("{cause}; its token is {new_token}");
     match busy_names_it && after_time(&said).ends_with(&end) {
         true => Ok(()),
         false => Err(busy.1 + &said),

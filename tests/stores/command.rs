@@ -142,7 +142,7 @@ fn an_import_only_raises_and_says_what_stays() {
     for words in [
         "raised  b: 8 -> 9",
         "stays   a: 6, which is higher than the export's 5",
-        "1 new, 1 raised, 0 there already, 1 higher in the store",
+        "1 new, 1 raised, 0 there already, 1 higher here",
         "2 added, 0 there already",
     ] {
         assert!(done.contains(words), "{done}");
@@ -258,7 +258,7 @@ fn a_store_that_an_instance_has_open_is_left_alone() {
     ] {
         let (text, code) = store.run_refused(verb);
         assert!(
-            text.contains("an instance has this store open; stop it"),
+            text.contains("an instance has these marks open; stop it"),
             "{text}"
         );
         assert_eq!(code, 1);
@@ -266,7 +266,7 @@ fn a_store_that_an_instance_has_open_is_left_alone() {
     // This also holds without the lock file, because the marks file itself is locked too.
     fs::remove_file(store.folder().join("lock")).unwrap();
     let (text, _) = store.run_refused(&["export"]);
-    assert!(text.contains("an instance has this store open"), "{text}");
+    assert!(text.contains("an instance has these marks open"), "{text}");
 }
 
 #[test]
@@ -274,7 +274,7 @@ fn where_no_store_was_made_none_is_made_by_looking() {
     let store = ConfiguredStore::new();
     for verb in ["inspect", "export"] {
         let (text, code) = store.run_refused(&[verb]);
-        assert!(text.contains("no store was ever made here"), "{text}");
+        assert!(text.contains("no gate has ever kept marks here"), "{text}");
         assert_eq!(code, 1);
     }
     let from = ConfiguredStore::new();
@@ -420,7 +420,7 @@ fn a_damaged_store_is_not_written_out() {
     }
     fs::write(&file, &bytes).unwrap();
     let (text, code) = store.run_refused(&["export", "marks.jsonl"]);
-    assert!(text.contains("the store is damaged"), "{text}");
+    assert!(text.contains("the marks are damaged"), "{text}");
     assert_eq!(code, 1);
     assert!(!store.path("marks.jsonl").exists());
     assert_eq!(fs::read(&file).unwrap(), bytes);

@@ -75,14 +75,14 @@ fn looking_changes_nothing() {
     let (from, shared) = (ConfiguredStore::new(), etcd_store(&etcd));
     for verb in ["inspect", "export"] {
         let (text, code) = shared.run_refused(&[verb]);
-        assert!(text.contains("no store was ever made here"), "{text}");
+        assert!(text.contains("no gate has ever kept marks here"), "{text}");
         assert_eq!(code, 1);
     }
     from.fill(SETTLE, true);
     shared.write("marks.jsonl", from.run_ok(&["export"]));
     shared.run_ok(&["import", "--dry-run", "marks.jsonl"]);
     let (text, _) = shared.run_refused(&["inspect"]);
-    assert!(text.contains("no store was ever made here"), "{text}");
+    assert!(text.contains("no gate has ever kept marks here"), "{text}");
     shared.run_ok(&["import", "marks.jsonl"]);
     let before = inspect(&shared);
     assert_eq!(
@@ -110,7 +110,10 @@ fn an_owner_is_named_and_keeps_an_import_out() {
     let output = shared.run(&["export"]);
     assert!(output.status.success());
     let said = String::from_utf8(output.stderr).unwrap();
-    assert!(said.contains("owns the store and can still change it"), "{said}");
+    assert!(
+        said.contains("owns the marks and can still change them"),
+        "{said}"
+    );
     let (text, code) = shared.run_refused(&["import", "marks.jsonl"]);
     assert!(text.contains("owns the prefix; stop every instance"), "{text}");
     assert_eq!(code, 1);
@@ -139,7 +142,7 @@ fn an_import_into_etcd_only_raises_and_adds_nothing_twice() {
     for words in [
         "raised  b: 8 -> 9",
         "stays   a: 6, which is higher than the export's 5",
-        "1 new, 1 raised, 0 there already, 1 higher in the store",
+        "1 new, 1 raised, 0 there already, 1 higher here",
         "not clean, settle_after 60s",
     ] {
         assert!(done.contains(words), "{done}");

@@ -6,7 +6,7 @@ use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Gate, Setup, api, put, start_with};
 use crate::http::standby::wait_active;
 
-const LOGGED: &str = "the store is new and empty";
+const LOGGED: &str = "the gate has no marks yet";
 
 /// The time of the metric. The page must agree with it.
 fn empty_start(gate: &Gate) -> f64 {

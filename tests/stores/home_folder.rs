@@ -104,7 +104,7 @@ fn marks_in_a_folder_named_like_the_home_folder_are_told_and_the_command_unites_
 fn a_path_that_may_mean_something_else_is_told_with_its_cure() {
     for (path, expected, words) in [
         ("~/marks", 0, "find / -path '*/~/marks/marks'"),
-        ("\"~\"", 0, "starts there with an empty store"),
+        ("\"~\"", 0, "starts there without marks"),
         ("~", 2, "\"~\" is the home folder"),
         ("~you/marks", 2, "write the whole path"),
         ("$STATE_DIRECTORY/marks", 0, "write ${STATE_DIRECTORY}"),
@@ -246,7 +246,7 @@ fn an_empty_store_is_told_with_its_whole_path_whatever_the_log_shows() {
         );
         fs::write(machine.path("gate.yaml"), text).unwrap();
         let (_, said) = machine.run("a", "fencegate serve -c ../gate.yaml");
-        assert!(said.contains("/a/data: the store is new and empty"), "{said}");
+        assert!(said.contains("/a/data: the gate has no marks yet"), "{said}");
         assert_eq!(machine.path("my home's/gate.log").exists(), log.contains("file"));
     }
 }

@@ -768,7 +768,7 @@ fn an_idle_session_stays_unless_it_is_told_otherwise() {
 fn a_backend_that_can_not_be_reached_is_a_reset_and_leaves_nothing() {
     let mut gate = tcp(BY_TLV).start(free_port());
     is_reset(&mut session(&gate, "a", 1, b"x"));
-    gate.wait_for_log("the gate can't connect to the backend");
+    gate.wait_for_log("the gate can't connect to the store");
     assert_eq!(gate.stop(), Some(0));
 }
 

@@ -17,7 +17,7 @@ use crate::cli::process::{because, signal, start_logged, this_program, wait_for}
 
 const REPORT: &str = "/nightly/report";
 
-/// The first line is the demo's, and is not shown: it tells the lock's number and the script's process.
+/// The first line is the demo's, and is not shown: it tells the lock's token and the script's process.
 const SCRIPT: &str = r#"echo "$FENCING_TOKEN $$" > "$1.began"
 until [ -e "$1.end" ]; do sleep 0.1; done  # work that takes a while
 echo "report of $1" | curl -sSf -T - "$STORE/nightly/report"
@@ -51,14 +51,14 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
     let number = old.number;
     step(
         "A",
-        &format!("has the lock, its number is {number}, and works on its report"),
+        &format!("has the lock, its token is {number}, and works on its report"),
     );
     old.signal(Signal::STOP)?;
     step("--", "A's machine freezes: the lock's lease runs out.");
     let mut new = Job::start(folder, gate, clients, "B").await?;
     step(
         "B",
-        &format!("gets the lock with number {}, and writes its report", new.number),
+        &format!("gets the lock with token {}, and writes its report", new.number),
     );
     write_file(&folder.join("B.end"), "")?;
     new.ends_with(0).await?;
@@ -74,8 +74,8 @@ pub async fn play(folder: &Path, store: SocketAddr, gate: SocketAddr) -> Result<
     let late = Target::new(gate, REPORT, Some(number));
     let answer = late.ask("PUT", b"report of A").await;
     let status = answer.map_err(because("the gate does not answer"))?.status;
-    claim("a write with A's number is refused", status == 412, &status)?;
-    let text = format!("and a write with number {number} that is sent to the gate all the same: {status}");
+    claim("a write with A's token is refused", status == 412, &status)?;
+    let text = format!("and a write with token {number} that is sent to the gate all the same: {status}");
     step("A", &text);
     let stored = ask_store(store, "GET", REPORT, "").await?;
     claim("the store has B's report", stored == "report of B\n", &stored)?;

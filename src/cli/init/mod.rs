@@ -35,7 +35,7 @@ pub(super) struct Arguments {
     #[arg(required = true, value_name = "STORE_URL")]
     stores: Vec<String>,
     /// The configuration. Without --add, it must not exist.
-    #[arg(short, long, value_name = "FILE", default_value = "fence.yaml")]
+    #[arg(short, long, value_name = "FILE", default_value = super::USUAL_FILE)]
     output: PathBuf,
     /// Add a job to the existing configuration, or more stores to the job of --name. Comments and edits stay.
     #[arg(long)]

@@ -133,7 +133,7 @@ fn wait_for_ownership(
     agent: &Agent,
     mut events: UnboundedReceiver<Event>,
 ) -> Result<(Arc<EtcdLedger>, Whole), Failed> {
-    let _progress = Progress::start("taking over the store in etcd", None);
+    let _progress = Progress::start("taking over the marks in etcd", None);
     let event = async { tokio::time::timeout(ELECTION_TIMEOUT, events.recv()).await };
     let why = match crate::cli::runtime()?.block_on(event) {
         Ok(Some(Event::Elected {

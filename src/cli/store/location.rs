@@ -31,7 +31,7 @@ impl Location {
                 Ok(Location::Etcd(Box::new(server::settings(store, settle_after))))
             }
             Store::Memory => Err(Failed::wrong(
-                "store: a store of kind memory is lost when the gate stops; ask the running gate: fencegate fences list",
+                "store: the marks of kind memory are lost when the gate stops; ask the running gate: fencegate fences list",
             )),
         }
     }
@@ -53,7 +53,7 @@ impl Location {
         }
     }
 
-    /// Reads the complete store, and changes nothing. `None` if no store was ever made here.
+    /// Reads the complete store, and changes nothing. `None` if no gate has ever kept marks here.
     pub(super) fn read(&self) -> Result<Option<Snapshot>, Failed> {
         let path = match self {
             Location::File(path) => path,
@@ -76,7 +76,7 @@ impl Location {
     pub(super) fn read_existing(&self) -> Result<Snapshot, Failed> {
         self.read()?.ok_or_else(|| {
             Failed::now(format!(
-                "{self}: no store was ever made here; look at `store` in the configuration"
+                "{self}: no gate has ever kept marks here; look at `store` in the configuration"
             ))
         })
     }
@@ -128,7 +128,7 @@ impl Location {
         match self {
             Location::Etcd(settings) => Ok(format!("{self}: {}", etcd::adopt(settings, reason)?)),
             Location::File(_) => Err(Failed::wrong(
-                "only a store in etcd can be adopted, and this store is a folder",
+                "only marks in etcd can be adopted, and these are in a folder",
             )),
         }
     }
@@ -151,7 +151,7 @@ impl From<OpenError> for Failed {
     fn from(error: OpenError) -> Failed {
         Failed::now(match error {
             OpenError::InUse { folder } => format!(
-                "{}: an instance has this store open; stop it, or ask it: fencegate fences list",
+                "{}: an instance has these marks open; stop it, or ask it: fencegate fences list",
                 folder.display()
             ),
             other => other.to_string(),

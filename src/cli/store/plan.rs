@@ -19,7 +19,7 @@ pub(super) struct Plan {
     pub(super) marker: Found,
     /// A line for each mark that goes up.
     raised: Vec<String>,
-    /// A line for each mark that is higher in the store.
+    /// A line for each mark that is higher here.
     higher: Vec<String>,
     new: usize,
     same: usize,
@@ -111,7 +111,7 @@ impl Plan {
     pub(super) fn text(&self) -> String {
         let mut lines = [&*self.raised, &*self.higher].concat();
         lines.push(format!(
-            "marks    {} new, {} raised, {} there already, {} higher in the store",
+            "marks    {} new, {} raised, {} there already, {} higher here",
             self.new,
             self.raised.len(),
             self.same,
@@ -142,7 +142,7 @@ fn check_formats(held: &Contents, offered: &Contents) -> Result<(), Failed> {
         let (held, offered) = (held.marks.get(name)?.format, mark.format);
         (!held.same_kind(offered)).then(|| {
             let (held, offered) = (held.as_str(), offered.as_str());
-            format!("{}: {held} in the store, {offered} in the export", plain(name))
+            format!("{}: {held} here, {offered} in the export", plain(name))
         })
     });
     let mut lines: Vec<String> = wrong.by_ref().take(SHOWN_MAX).collect();

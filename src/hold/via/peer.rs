@@ -38,7 +38,7 @@ pub(super) enum Denied {
     Closed,
     #[error("the client is a process of another user, and not of the job")]
     OtherUser,
-    #[error("process {0} has the number of another lock")]
+    #[error("process {0} has the token of another lock")]
     OtherLock(i32),
 }
 
@@ -50,7 +50,7 @@ pub(super) struct Guard {
     other_jobs: Mutex<OtherJobs>,
 }
 
-/// Processes that have the number of another lock.
+/// Processes that have the token of another lock.
 #[derive(Debug, Default)]
 struct OtherJobs {
     ids: Vec<i32>,
@@ -88,7 +88,7 @@ impl Guard {
         }
     }
 
-    /// Finds a process that has this socket open and the number of another lock, and was not started by this
+    /// Finds a process that has this socket open and the token of another lock, and was not started by this
     /// process. Processes with another number are rare, so this costs little.
     fn find_other_job(&self, inode: u64) -> Option<i32> {
         let mut known = self.other_jobs.lock();

@@ -192,7 +192,7 @@ impl<'p, N> Session<'p, N> {
     pub(super) fn outdated(&self, why: &str) -> Broken {
         self.port.warnings.once(
             "a connection from before the command's term is reset",
-            &format!(", because {why}. A new one has the number"),
+            &format!(", because {why}. A new one has the token"),
         );
         Broken::ByHold
     }

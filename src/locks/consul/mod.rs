@@ -193,7 +193,7 @@ impl ConsulLock {
             }
             let number = entry.number;
             let number =
-                number.ok_or_else(|| Trouble::Refused("Consul shows no number for the key".into()))?;
+                number.ok_or_else(|| Trouble::Refused("Consul shows no token for the key".into()))?;
             if entry.has_new_number(&before) {
                 return Ok(Outcome::Taken(number));
             }

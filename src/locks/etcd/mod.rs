@@ -1,5 +1,5 @@
 //! A lock in etcd: a queue of places below `NAME/`, which are keys that vanish with their leases. The oldest
-//! place has the lock, and its key's `create_revision` is the lock's number. `etcdctl lock NAME` and the
+//! place has the lock, and its key's `create_revision` is the lock's token. `etcdctl lock NAME` and the
 //! mutex of etcd's Go library use the same queue.
 //!
 //! The transaction that makes the key also reads the number. Revisions belong to the whole cluster and only

@@ -16,7 +16,7 @@ fn risks(version: &str, errors: &[String]) -> impl Iterator<Item = &'static str>
     let all = [
         (
             ["3.5.0", "3.5.1", "3.5.2"].contains(&version),
-            "in etcd 3.5.0 to 3.5.2, a member that crashes can lose locks and give out numbers twice; upgrade etcd",
+            "in etcd 3.5.0 to 3.5.2, a member that crashes can lose locks and give out tokens twice; upgrade etcd",
         ),
         (
             has_alarm("NOSPACE"),
@@ -25,7 +25,7 @@ fn risks(version: &str, errors: &[String]) -> impl Iterator<Item = &'static str>
         ),
         (
             has_alarm("CORRUPT"),
-            "etcd has the alarm CORRUPT: its members may differ in locks and their numbers; replace the damaged member",
+            "etcd has the alarm CORRUPT: its members may differ in locks and their tokens; replace the damaged member",
         ),
     ];
     all.into_iter()

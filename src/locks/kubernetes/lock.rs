@@ -221,7 +221,7 @@ impl LeaseLock {
 }
 
 impl LockClient for LeaseLock {
-    /// A Lease keeps the number of a holder that has died.
+    /// A Lease keeps the token of a holder that has died.
     const IS_HOLDER_PROOF: bool = false;
 
     async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {

@@ -124,7 +124,7 @@ impl Host {
         if schemas.len() > 1 {
             warnings.push(format!(
                 "the schemas {} each have a table fencegate_locks; holders and gates that use different ones \
-                don't know each other's numbers. Keep one, in the search_path of all their roles",
+                don't know each other's tokens. Keep one, in the search_path of all their roles",
                 schemas.join(" and ")
             ));
         }

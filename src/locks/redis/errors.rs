@@ -24,9 +24,9 @@ pub(super) fn meaning(address: &str, code: &str, text: &str) -> Trouble {
         "NOPERM" => refused(&format!("{text}; {RIGHTS}")),
         "DENIED" => refused("it runs in protected mode; give it a password, or set protected-mode no"),
         "BADNUMBER" => refused(&format!(
-            "the key {text} must have the lock's last number; set it to that, or use another lock"
+            "the key {text} must have the lock's last token; set it to that, or use another lock"
         )),
-        "WRONGTYPE" => refused("the key of the lock's number has other data; delete it, or use another lock"),
+        "WRONGTYPE" => refused("the key of the lock's token has other data; delete it, or use another lock"),
         "ERR" if text.starts_with("unknown command") => refused(&format!(
             "{text}; the lock needs a server on which this command is not renamed or turned off"
         )),

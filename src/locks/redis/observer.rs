@@ -291,7 +291,7 @@ const UUID_EPOCH: u64 = 12_219_292_800;
 const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const NEEDS_EXISTS: &str =
     "refuses EXISTS, so a lock of Redisson looks free; with ACL SETUSER, give the user +exists";
-const NEEDS_HGET: &str = "refuses HGET, so the number of a holder with redisson=true is unknown; with ACL SETUSER, give the user +hget";
+const NEEDS_HGET: &str = "refuses HGET, so the token of a holder with redisson=true is unknown; with ACL SETUSER, give the user +hget";
 
 #[cfg(test)]
 mod tests {

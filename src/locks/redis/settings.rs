@@ -29,7 +29,7 @@ fn eviction(facts: &Info) -> Option<String> {
         return None;
     }
     let number = if policy.starts_with("allkeys") {
-        " and its number"
+        " and its token"
     } else {
         ""
     };

@@ -233,7 +233,7 @@ pub(super) fn lost(why: &str) -> Trouble {
 /// The warning for a setting with which a crash can lose the last numbers.
 pub(super) fn loses_numbers(setting: &str, cure: &str) -> String {
     format!(
-        "{setting}: a crash can lose the lock's last number, and then only the server's clock makes the next \
+        "{setting}: a crash can lose the lock's last token, and then only the server's clock makes the next \
         one higher; {cure}"
     )
 }
@@ -242,7 +242,7 @@ pub(super) fn loses_numbers(setting: &str, cure: &str) -> String {
 pub(super) fn warn_if_ahead(number: u64, clock: u64) {
     if number > clock.saturating_add(AHEAD_MAX) {
         warn(
-            "the lock's number is ahead of the server's clock, so a failover that loses the last commits gives \
+            "the lock's token is ahead of the server's clock, so a failover that loses the last commits gives \
             out a lower one; check the clocks of all servers",
         );
     }

@@ -1,5 +1,5 @@
 //! A lock in ZooKeeper: a queue of nodes below `PATH/`, which vanish with their sessions. The first node has
-//! the lock, and its `czxid` is the lock's number. Zxids belong to the whole ensemble and only grow, and the
+//! the lock, and its `czxid` is the lock's token. Zxids belong to the whole ensemble and only grow, and the
 //! queue is in their order, so a later holder has a higher number.
 //!
 //! This file reads the URL. `session.rs` keeps a session on a member that works, `link.rs` knows what an

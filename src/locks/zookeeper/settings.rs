@@ -18,7 +18,7 @@ pub(super) fn check(ensemble: &Ensemble, link: &Link) {
     if layout == Layout::Standalone && ensemble.hosts.iter().any(|host| *host != ensemble.hosts[0]) {
         warn(&format!(
             "the URL names several servers, but ZooKeeper at {address} runs standalone, so each server has \
-             locks and numbers of its own; name only one, or join them with server.N lines in zoo.cfg"
+             locks and tokens of its own; name only one, or join them with server.N lines in zoo.cfg"
         ));
     }
     tokio::spawn(async move {
@@ -45,7 +45,7 @@ fn warnings(settings: &str, layout: Layout, timeout: Duration) -> Vec<String> {
     let folder = folder.map(|(name, value)| {
         format!(
             "ZooKeeper has {name}={value}, which a restart of its machine may empty: locks are then lost, \
-             and their numbers begin again; choose a folder that lasts"
+             and their tokens begin again; choose a folder that lasts"
         )
     });
     let time = |wanted: &str| {

@@ -319,9 +319,9 @@ fn begin_without_room(writer: &mut Writer, full: Unfinished) -> Result<(), FileE
     }
     writer.shared.marked.store(is_marked, Ordering::Release);
     if is_marked {
-        tracing::error!(%trouble, "the disk of the store is full: new holders get 503 until there is room");
+        tracing::error!(%trouble, "the disk of the marks is full: new holders get 503 until there is room");
     } else {
-        tracing::error!(%trouble, "the store can't be written at all: only reads are forwarded until it can");
+        tracing::error!(%trouble, "the marks can't be written at all: only reads are forwarded until it can");
     }
     Ok(())
 }

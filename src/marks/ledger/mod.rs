@@ -152,19 +152,19 @@ pub type Done = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
     /// There is no room on the device. The store recovers when there is some.
-    #[error("the store's device is full: {0}")]
+    #[error("there is no room for the marks: {0}")]
     Full(String),
     /// A write or an fsync failed. The store reads itself again before it takes another change.
-    #[error("the store failed: {0}")]
+    #[error("the marks can't be saved or read: {0}")]
     Failed(String),
     /// The store did not answer, or not in time.
-    #[error("the store can't be reached: {0}")]
+    #[error("the marks can't be reached: {0}")]
     Away(String),
-    /// Another instance owns the store, or none does.
-    #[error("this instance does not own the store")]
+    /// Another instance owns the marks, or none does.
+    #[error("this instance does not own the marks")]
     NotOwner,
     /// The ledger is closed.
-    #[error("the store is closed")]
+    #[error("the marks are closed")]
     Closed,
 }
 
@@ -272,7 +272,7 @@ pub trait Ledger: Send + Sync + 'static {
 
     /// Takes a change of floors. Never blocks on I/O.
     fn change_floors(&self, _change: FloorChange, done: Done) {
-        done(Err(StoreError::Failed("this store has no floors".to_owned())));
+        done(Err(StoreError::Failed("these marks have no floors".to_owned())));
     }
 
     /// What this ledger records besides marks. Never changes.
@@ -285,7 +285,7 @@ pub trait Ledger: Send + Sync + 'static {
         false
     }
 
-    /// Whether other instances may own the store. Never changes.
+    /// Whether other instances may own the marks. Never changes.
     fn is_shared(&self) -> bool {
         false
     }

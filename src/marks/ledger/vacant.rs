@@ -1,5 +1,5 @@
 //! The ledger of a standby instance: it holds nothing, takes nothing, and says that this instance does not
-//! own the store.
+//! own the marks.
 
 use std::time::Duration;
 

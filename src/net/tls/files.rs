@@ -230,7 +230,7 @@ pub fn system_authorities() -> Result<Vec<CertificateDer<'static>>, Unfit> {
     Err(Unfit {
         key: "ca_file",
         what: format!(
-            "this machine has no CA certificates{why}, so no backend could be trusted; install them \
+            "this machine has no CA certificates{why}, so no store could be trusted; install them \
              (Debian: ca-certificates), or name a ca_file"
         ),
     })

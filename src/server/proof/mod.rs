@@ -206,6 +206,6 @@ fn upstreams_of(all: &[One]) -> Upstreams {
 #[allow(clippy::needless_pass_by_value)] // for `map_err`
 fn not_described(error: StoreError) -> Failure {
     Failure::System(std::io::Error::other(format!(
-        "the backends can't be recorded in the store: {error}"
+        "the stores can't be recorded beside the marks: {error}"
     )))
 }

@@ -190,7 +190,7 @@ impl Round {
             tracing::info!(
                 backend,
                 sessions,
-                "the backend confirms that old sessions are gone: no raise waits for them"
+                "the store confirms that old sessions are gone: no raise waits for them"
             );
         }
         for finding in findings {
@@ -201,7 +201,7 @@ impl Round {
                 // A session often needs a moment to end.
                 Finding::Alive if self.pause == ALIVE_PAUSE_MAX => tracing::warn!(
                     backend,
-                    "an old session is still alive at the backend: new holders wait until it has ended"
+                    "an old session is still alive at the store: new holders wait until it has ended"
                 ),
                 Finding::Unprovable(why) if subject.is_home || !finding.is_unseen() => {
                     warn_of_no_proof(backend, &why.to_string())

@@ -238,7 +238,7 @@ fn the_server_is_away(cluster: &Kubernetes) {
     let mut gap = electors::Gap::before(cluster);
     // A paused process would still find the events in its socket.
     cluster.kill();
-    leader.says("keeps its number");
+    leader.says("keeps its token");
     assert!(write(&leader).unwrap() < 300);
     assert_eq!(ask("GET", "/orders/1").send(waiter.port).status, 503);
     [&twice, &once].iter().for_each(|follower| follower.pause());

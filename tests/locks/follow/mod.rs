@@ -88,7 +88,7 @@ impl Follower {
     fn number(&self) -> u64 {
         wait_for("a number", || {
             self.log()
-                .split_once("its number is ")?
+                .split_once("its token is ")?
                 .1
                 .split_once('\n')?
                 .0

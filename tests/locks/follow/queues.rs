@@ -234,7 +234,7 @@ impl Contender {
     pub fn write(&mut self, text: &str) -> u64 {
         assert_eq!(self.put(text), "200", "{}", self.log());
         let log = self.log();
-        let (_, rest) = log.split_once("its number is ").unwrap();
+        let (_, rest) = log.split_once("its token is ").unwrap();
         rest.lines().next().unwrap().parse().unwrap()
     }
 

@@ -76,7 +76,7 @@ impl Hold {
     #[track_caller]
     pub fn assert_busy(&self, number: Option<u64>) {
         let (code, said) = self.spawn(&["--try"]).finish();
-        let end = number.map_or("has the lock".into(), |number| format!("its number is {number}"));
+        let end = number.map_or("has the lock".into(), |number| format!("its token is {number}"));
         assert!(
             code == 75 && said.trim().ends_with(&end),
             "{:?}: {code} {said}",

@@ -1,4 +1,4 @@
-//! Translates the lines of builds before 0.1.0. Logs are kept longer than programs.
+//! Translates the lines of earlier builds. Logs are kept longer than programs.
 
 use super::line::{Line, unquote};
 use crate::base::Reason;
@@ -61,7 +61,15 @@ const STOPPING: &str = "stopping: no new connections, what is under way is finis
 const RESETTING: &str = "an operator resets a fence";
 const RESETTING_SINCE_0_1_0: &str = "an operator is resetting a fence";
 
-const MESSAGES: [(&str, &str); 6] = [
+const MESSAGES: [(&str, &str); 8] = [
+    (
+        "the store is new and empty: this is only safe if this backend was never fenced before",
+        record::NEW_STORE,
+    ),
+    (
+        "this instance may no longer be the owner: all connections to the backends are reset",
+        record::LAPSED,
+    ),
     (
         "a new, empty store: right only where this backend was never fenced before",
         record::NEW_STORE,

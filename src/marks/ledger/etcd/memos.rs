@@ -105,7 +105,7 @@ impl InEtcd {
     fn ask(&self, transaction: Txn) -> Result<TxnResponse, PlaceError> {
         let (reply, answer) = sync_channel(1);
         drop(self.requests.send((transaction, reply)));
-        match answer.recv().map_err(|_| "the store is closed")? {
+        match answer.recv().map_err(|_| "the marks are closed")? {
             Err(Failure::RequestTooLarge) => {
                 Err("it has more bytes than etcd takes (--max-request-bytes)".into())
             }

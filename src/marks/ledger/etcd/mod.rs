@@ -325,7 +325,7 @@ impl Agent {
         if let Some(thread) = self.thread.lock().take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread of the store in etcd panicked; this is a bug");
+            tracing::error!("the thread for the marks in etcd panicked; this is a bug");
         }
     }
 }
@@ -352,7 +352,7 @@ fn spawn<F: Future<Output = ()>>(
         // A build without optimization keeps several copies of etcd's large client on the stack.
         .stack_size(16 * 1024 * 1024)
         .spawn(move || tokio::task::LocalSet::new().block_on(&runtime, work()))
-        .map_err(|error| OpenError::Failed(format!("the store's thread can't be started: {error}")))
+        .map_err(|error| OpenError::Failed(format!("the thread for the marks can't be started: {error}")))
 }
 
 fn new_runtime() -> Result<Runtime, OpenError> {

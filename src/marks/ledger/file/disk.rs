@@ -351,7 +351,7 @@ fn place(offset: u64) -> io::Result<u64> {
 
 fn read_page(page: &[u8]) -> Result<Header, FileError> {
     if !page.starts_with(MAGIC) {
-        return Err(FileError::damaged("it does not begin like a store of fencegate"));
+        return Err(FileError::damaged("it does not begin like a file of marks"));
     }
     let (header, _) = unseal(KIND_TITLE, b"", &page[..TITLE])
         .map_err(|_| FileError::damaged("its title's checksum does not match"))?;

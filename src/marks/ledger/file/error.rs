@@ -10,13 +10,13 @@ use crate::marks::ledger::StoreError;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another instance uses the folder.
-    #[error("{}: another instance has this store open; stop it, or give this one a folder of its own", .folder.display())]
+    #[error("{}: another instance has these marks open; stop it, or give this one a folder of its own", .folder.display())]
     InUse {
         /// The folder.
         folder: PathBuf,
     },
     /// There is no store to look at.
-    #[error("{}: no store was ever made here; look at store.path, which is taken from the folder that fencegate is started in", .folder.display())]
+    #[error("{}: no gate has ever kept marks here; look at store.path, which is taken from the folder that fencegate is started in", .folder.display())]
     Absent {
         /// The folder.
         folder: PathBuf,
@@ -30,7 +30,7 @@ pub enum OpenError {
         state: &'static str,
     },
     /// The marks can't be trusted.
-    #[error("{}: the store is damaged: {what}; {WAY_OUT}", .file.display())]
+    #[error("{}: the marks are damaged: {what}; {WAY_OUT}", .file.display())]
     Damaged {
         /// The store's file.
         file: PathBuf,
@@ -38,7 +38,7 @@ pub enum OpenError {
         what: String,
     },
     /// Another version of this program has written the file.
-    #[error("{}: the store has format {found}, which this version of fencegate does not know; run the version that wrote it, or a newer one", .file.display())]
+    #[error("{}: the marks have format {found}, which this version of fencegate does not know; run the version that wrote it, or a newer one", .file.display())]
     Version {
         /// The store's file.
         file: PathBuf,

@@ -100,7 +100,7 @@ impl Folder {
 
     /// Checks that the next start would find the open lock file and the open marks. If somebody removes or
     /// renames the folder of a running instance, nobody will find what that instance writes, and a second
-    /// instance could start there with an empty store.
+    /// instance could start there without marks.
     pub(super) fn stands(&self, marks: &Disk) -> Result<(), FileError> {
         stands(&self.path.join(LOCK), self.lock.metadata())?;
         stands(&self.marks(), marks.metadata())
@@ -225,7 +225,7 @@ fn warn_if_remote(path: &Path) {
         tracing::warn!(
             folder = %path.display(),
             kind,
-            "the store is on a file system whose locks and fsync may not be reliable; use a local disk"
+            "the marks are on a file system whose locks and fsync may not be reliable; use a local disk"
         );
     }
 }

@@ -221,7 +221,7 @@ impl Writer {
                 self.journal.rewrite_soon(Instant::now());
             }
             Err((trouble, true)) => {
-                tracing::warn!(%trouble, "the store's file could not be made smaller, and stays as it is");
+                tracing::warn!(%trouble, "the file of the marks could not be made smaller, and stays as it is");
                 let _the_next_start_does_it = self.folder.discard_unfinished();
             }
             Err((trouble, false)) => {
@@ -260,7 +260,7 @@ impl Writer {
         if let Some(store) = self.shared.take(StoreError::Closed)
             && let Err(trouble) = store.close()
         {
-            tracing::warn!(%trouble, "the store was not closed properly; the next start repairs it");
+            tracing::warn!(%trouble, "the file of the marks was not closed properly; the next start repairs it");
         }
         self.down = None;
         result
@@ -320,7 +320,7 @@ impl Writer {
         self.witness_pending = true;
         self.shared.marked.store(true, Ordering::Release);
         if self.shared.failing.swap(false, Ordering::Relaxed) {
-            tracing::info!(file = %self.folder.marks().display(), "the store is back: a commit has succeeded");
+            tracing::info!(file = %self.folder.marks().display(), "the marks are back: a commit has succeeded");
         }
         Ok(())
     }
@@ -390,7 +390,7 @@ impl Writer {
                 tracing::error!(
                     file = %self.folder.marks().display(),
                     %trouble,
-                    "after a failed write the store does not hold what was acknowledged, so raises are refused from now \
+                    "after a failed write the file of the marks does not hold what was acknowledged, so raises are refused from now \
                      on. Stop this instance; {WAY_OUT}"
                 );
                 self.down = None;
@@ -421,7 +421,7 @@ fn taints_file(trouble: &FileError) -> bool {
 fn say_displaced(trouble: &FileError) {
     tracing::error!(
         %trouble,
-        "the store's files are not where they were, so raises are refused until the same files are there again. Put them \
+        "the files of the marks are not where they were, so raises are refused until the same files are there again. Put them \
          back, or stop this instance. If only the lock file is gone, start it again then; if the marks are lost: {WAY_OUT}"
     );
 }

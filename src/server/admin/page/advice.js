@@ -7,7 +7,7 @@ const ADVICE = {
     "A newer holder has taken over",
     "Most likely the job lost its lock, for example during a pause. Its earlier writes stay in the store, except those of an open transaction. Check whether the new holder has done the work.",
     "Start the job again if work is left, so that it takes the lock and gets a new token. Leave the mark (the highest token seen) as it is.",
-    "If the job still holds its lock, check that it sends the lock's number, and that both clients use the same lock.",
+    "If the job still holds its lock, check that it sends the lock's token, and that both clients use the same lock.",
     "Lower the mark only if the lock service never gave out the highest token, or has started its numbers again.",
   ],
   "missing-token": ["The client sent no token", "Make the client send its token with every write, or run it under “fencegate hold”."],
@@ -22,7 +22,7 @@ const ADVICE = {
   ],
   "unknown-token": [
     "This token doesn't hold the lock",
-    "Check that the client holds the lock and doesn't only wait for it, and that it sends the lock's number.",
+    "Check that the client holds the lock and doesn't only wait for it, and that it sends the lock's token.",
     "Check that the client takes the lock with this name, in the same lock service.",
   ],
   "wrong-lock": [
@@ -58,7 +58,7 @@ const LOCK_ENDED = [
   "The job's lock had ended",
   "The lock was released or has expired, for example during a pause. There may be no new holder yet.",
   "Start the job again if work is left, so that it takes the lock and gets a new token.",
-  "Don't lower the mark, even if the lock service never gave out this number. It refuses no later holder, unless the service was restored.",
+  "Don't lower the mark, even if the lock service never gave out this token. It refuses no later holder, unless the service was restored.",
 ];
 
 const RAISED_BY_READ = [

@@ -39,7 +39,7 @@ export function systemScreen() {
       return [
         el("div", { class: "columns" },
           section("Instances", card(instances(status, config))),
-          section("Store of the marks", card(store(status, config.store)))),
+          section("Marks", card(store(status, config.store)))),
         gates && section("Gates", gates),
         section("Upstreams", upstreams(config.listeners, checked, status.listeners), checked?.error && failure(checked.error),
           hint(button("Check again", check), checked?.at && [" Checked at ", time(checked.at), "."])),
@@ -59,7 +59,7 @@ export function alerts(status, config) {
     status.role === "standby" && config.store.active !== "all" &&
       alert("warn", "This instance stands by. Open the page of the active one", status.owner && [": ", code(status.owner)], "."),
     status.role === "active" && !status.ready && alert("warn", "This instance is starting or stopping."),
-    status.store !== "ok" && alert("bad", `The store of the marks is ${status.store}. New holders can't begin.`),
+    status.store !== "ok" && alert("bad", `The place of the marks is ${status.store}. New holders can't begin.`),
     status.marks_warning && alert("warn", `${status.marks_warning}.`),
     status.store_warning && alert("warn", `${status.store_warning}.`),
     status.crash_wait_ms > 0 && alert("warn", "The last stop wasn't clean. New holders wait until old writes have settled."),
@@ -88,7 +88,7 @@ function instances(status, config) {
   return [
     ["This instance", [badge(status.ready ? "good" : "warn", status.role), " ", code(location.host)]],
     ["Stands by because", status.why_standby],
-    isShared ? ["Active instance", active] : ["Others", "None: the store is not shared"],
+    isShared ? ["Active instance", active] : ["Others", "None: the marks are not shared"],
     ["Started", [time(status.started_at), ` (${ago(status.started_at)})`]],
     ["Version", status.version],
     ["Last reload", !status.last_reload_successful && ["Refused. The log and ", code("fencegate check"), " say why."]],

@@ -81,7 +81,7 @@ async fn follow(member: &Membership, sweepers: &[Sweeper<'_>], mut known_at: i64
             biased;
             watched = watch(member, sweepers, &mut known_at) => match watched {
                 Ok(()) => return,
-                Err(error) => paced!(debug, %error, "no mark is forgotten while the store fails"),
+                Err(error) => paced!(debug, %error, "no mark is forgotten while marks can't be saved"),
             },
             _never = join_all(sweepers.iter().map(Sweeper::run)) => {}
         }
@@ -146,7 +146,7 @@ impl<'m> Sweeper<'m> {
         loop {
             sleep(pause).await;
             pause = self.sweep().await.unwrap_or_else(|error| {
-                paced!(debug, %error, "no mark is forgotten while the store fails");
+                paced!(debug, %error, "no mark is forgotten while marks can't be saved");
                 Pause::jittered(self.period().min(DEADLINE))
             });
         }
