@@ -5,6 +5,9 @@
 version: 2
 store: { kind: file, path: ./fencegate-data }
 
+# If your jobs have different locks, say which one guards a database. Otherwise one job's read shuts out another.
+#locks: [{ name: jobs, lock: "jobs/{database}", resource: "database/{database}" }]
+
 listeners:
   - name: documents
     bind: "127.0.0.1:8080"
@@ -46,7 +49,8 @@ listeners:
         token: &token { header: [Fencing-Token, X-Lock-Epoch] }     # a request has one of the two
         missing: pass
 
-      # Creates and deletes a database.
+      # Creates and deletes a database. For POST /DATABASE, add a rule with that database's own name in its path: here it
+      # would also match /_replicate.
       - name: database
         match: { path: "/{database}", methods: [PUT, DELETE] }
         resource: "database/{database}"

@@ -11,8 +11,8 @@ version: 2
 # Where fencegate keeps its marks. A mark is the highest token that was seen for a resource.
 #store:
 
-  # file keeps the marks in a folder on this machine. etcd is for several instances of fencegate that share the marks.
-  # memory loses the marks when fencegate stops.
+  # file keeps the marks in a folder on this machine. etcd is for several gates that share the marks. memory loses the
+  # marks when fencegate stops.
   #kind: file
 
   # The folder for `kind: file`. A relative path begins at the folder in which you start fencegate, and ~/ at the home
@@ -30,11 +30,11 @@ version: 2
   # own.
   #prefix: /fencegate/default/
 
-  # With one, a single instance serves and the others stand by. With all, every instance serves.
+  # With one, a single gate serves and the others stand by. With all, every gate serves.
   #active: one
 
-  # How long an instance goes on without an answer from etcd, in whole seconds. After its failure, new lock holders may
-  # wait for owner_ttl and settle_after. With active: one, nobody writes for owner_ttl before that.
+  # How long a gate goes on without an answer from etcd, in whole seconds. After its failure, new lock holders may wait
+  # for owner_ttl and settle_after. With active: one, nobody writes for owner_ttl before that.
   #owner_ttl: 30s
 
   # The user name for etcd.

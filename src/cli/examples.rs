@@ -35,7 +35,7 @@ fencegate init --strict --name nightly postgres://job@db/app
 fencegate serve
 fencegate hold --strict --exact --lock etcd://locks:2379 --name nightly --via DATABASE_URL=postgres://job@gate:5433/app -- ./job
 fencegate hold --try --lock redis://locks --name backup --no-via -- ./backup
-fencegate init --add --name billing --jobs job3 http://store:9000/reports/billing
+fencegate init --add --name billing --jobs 10.0.0.13 http://store:9000/reports/billing
 fencegate serve -c /etc/fencegate/fencegate.yaml
 fencegate check -c new.yaml --against fence.yaml
 fencegate explain PUT /orders/7 --token 34

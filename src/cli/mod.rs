@@ -195,15 +195,23 @@ fn without_secrets(error: &clap::Error) -> String {
 
 /// Loads a configuration, with its warnings.
 fn load(path: &Path) -> Result<(Config, Vec<Problem>), Failed> {
-    protocols::load(path).map_err(|problems| Failed::wrong(problems.to_string()))
+    protocols::load(path).map_err(|problems| unloaded(path, &problems))
 }
 
 /// Loads a configuration for a verb that opens neither its store nor its log.
 fn load_for_client(path: &Path) -> Result<Config, Failed> {
     match config::load_for_client(path, protocols::PROTOCOLS) {
         Ok((config, _warnings)) => Ok(config),
-        Err(problems) => Err(Failed::wrong(problems.to_string())),
+        Err(problems) => Err(unloaded(path, &problems)),
     }
+}
+
+fn unloaded(path: &Path, problems: &config::Problems) -> Failed {
+    let cure = match path == Path::new(USUAL_FILE) && !path.exists() {
+        true => "\nName the configuration with -c FILE, or write one with `fencegate init`.",
+        false => "",
+    };
+    Failed::wrong(format!("{problems}{cure}"))
 }
 
 /// Whether a warning says that the marks may be in another folder than the user thinks.

@@ -88,7 +88,7 @@ enum Verb {
         #[command(flatten)]
         configured: Configured,
     },
-    /// Confirm that the marks in etcd are valid after it was restored or replaced. Instances that wait for
+    /// Confirm that the marks in etcd are valid after it was restored or replaced. Gates that wait for
     /// this go on.
     Adopt {
         #[command(flatten)]

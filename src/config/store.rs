@@ -78,7 +78,7 @@ section! {
     /// Where the marks are durable. Gates in front of different stores need different marks. Never restore the
     /// marks from a backup: fencegate would accept old tokens again.
     pub struct StoreKeys = "store" => Store {
-        /// file keeps the marks in a folder on this machine. etcd is for several instances of fencegate that
+        /// file keeps the marks in a folder on this machine. etcd is for several gates that
         /// share the marks. memory loses the marks when fencegate stops.
         kind: Choice<StoreKind> = "file",
         /// The folder for `kind: file`. A relative path begins at the folder in which you start fencegate,
@@ -92,9 +92,9 @@ section! {
         /// All keys in etcd begin with this prefix. Gates in front of the same store need the same
         /// prefix. Each store needs its own.
         prefix: Prefix = "/fencegate/default/",
-        /// With one, a single instance serves and the others stand by. With all, every instance serves.
+        /// With one, a single gate serves and the others stand by. With all, every gate serves.
         active: Choice<Active> = "one",
-        /// How long an instance goes on without an answer from etcd, in whole seconds. After its failure, new lock
+        /// How long a gate goes on without an answer from etcd, in whole seconds. After its failure, new lock
         /// holders may wait for owner_ttl and settle_after. With active: one, nobody writes for owner_ttl before that.
         owner_ttl: Lease = "30s",
         /// The user name for etcd.

@@ -127,7 +127,7 @@ impl Lines {
             if !services.iter().any(|service| service.names.guard(resource))
                 && let Some(lock) = lock_of(resource)
             {
-                self.add("lock", &format!("the lock {lock:?}"));
+                self.add_once("lock", &format!("the lock {lock:?}"));
             }
             for service in services {
                 let Some(mut lock) = service.describe_lock(resource) else {
@@ -141,6 +141,14 @@ impl Lines {
                 }
                 self.add("lock", &lock);
             }
+        }
+    }
+
+    fn add_once(&mut self, label: &str, what: &str) {
+        let mut line = Lines::default();
+        line.add(label, what);
+        if !self.0.contains(&line.0) {
+            self.0 += &line.0;
         }
     }
 

@@ -54,7 +54,7 @@ impl OwnerMetrics {
             owner: register(
                 registry,
                 "owner",
-                "1 while this instance may let fenced requests through",
+                "1 while this gate may let fenced requests through",
             ),
             gates: register(
                 registry,
@@ -74,7 +74,7 @@ impl OwnerMetrics {
             turns: register(
                 registry,
                 "ownership_changes",
-                "What has happened to this instance's ownership",
+                "What has happened to this gate's ownership",
             ),
         }
     }

@@ -188,7 +188,7 @@ impl<'a> Stop<'a> {
                     in_flight = keeper.in_flight(),
                     in_doubt = keeper.in_doubt(),
                     hold_ms = keeper.hold_left().as_millis(),
-                    "the stop waits for long requests, lost answers or the wait after a crash: this instance goes on serving meanwhile"
+                    "the stop waits for long requests, lost answers or the wait after a crash: this gate goes on serving meanwhile"
                 );
             }
             tokio::time::sleep(LOOK_AGAIN).await;

@@ -143,7 +143,7 @@ pub fn open(config: &Config, on_pause: OnPause, metrics: &Arc<Metrics>) -> Resul
     }
     metrics
         .events
-        .ownership(Role::Active, "the marks belong to this instance alone");
+        .ownership(Role::Active, "the marks belong to this gate alone");
     Ok(Opened {
         current_keeper: CurrentKeeper::of_store(keeper, Arc::new(memos), Health::default()),
         shared: None,
@@ -191,7 +191,7 @@ fn open_file(
     }
     let folder = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     if !is_new {
-        tracing::info!(folder = %folder.display(), "the marks were read from the store");
+        tracing::info!(folder = %folder.display(), "the marks were read");
     }
     Ok((marks, Arc::new(ledger), found))
 }

@@ -106,7 +106,7 @@ fn open(name: &OsStr) -> io::Result<(UnixDatagram, SocketAddr)> {
 /// The line that `systemctl status` shows.
 fn status(keeper: &Keeper) -> String {
     if !keeper.is_owner() {
-        return "standby: this instance doesn't own the marks".to_owned();
+        return "standby: this gate doesn't own the marks".to_owned();
     }
     let mut status = format!("active; fences: {}", keeper.fences());
     if keeper.store_is_failing() {

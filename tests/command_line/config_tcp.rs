@@ -135,7 +135,7 @@ fn keys_of_another_protocol_are_refused_by_its_name() {
         (
             "\"tcp://127.0.0.1:7000\"",
             "\"unix:/run/s\", tls: {}",
-            "tls is for a backend with https:// or tcp://",
+            "tls is for a store with https:// or tcp://",
         ),
         (
             "tcp://127.0.0.1:7000",

@@ -235,7 +235,7 @@ fn redis_fences_orders_by_their_id_and_denies_scripts_that_declare_no_key() {
     for (command, key, verdict) in [
         ("set", "orders:7:items", "orders/7=34"),
         ("set", "shard:2:x", "shard/2=7 cluster=3"),
-        ("set", "cache:x", ""),
+        ("set", "cache:x", "passes"),
         ("set", "other", "unmatched-write"),
         ("flushall", "", "not-allowed"),
         ("function load", "", "not-allowed"),

@@ -179,7 +179,7 @@ fn gate_whose_rules_disagree_with_the_others_serves_nothing() {
     let (db, etcd) = (Database::postgres(), Etcd::one());
     let _other = active_gate(&db, db.setup(""), &etcd.endpoint(0), "30s");
     let gate = with_etcd(mixed(&db), &etcd.endpoint(0), "30s").start(db.port);
-    gate.wait_for_log("this instance stands by");
+    gate.wait_for_log("this gate stands by");
     db.refuses(db.login(gate.port).ask(&insert(0)), "not-owner");
     assert!(!is_ready(&gate, "?unfenced"));
 }

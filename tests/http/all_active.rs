@@ -314,7 +314,7 @@ fn a_running_pair_changes_its_mode_and_back_without_losing_a_mark() {
     let mut second = start(with("all"), &stub);
     second.send(put("/orders/1", 6)).is_ok();
     owner.start();
-    owner.wait_for_log("instances with store.active: all serve this prefix");
+    owner.wait_for_log("gates with store.active: all serve this prefix");
     assert_eq!((first.stop(), second.stop()), (Some(0), Some(0)));
     wait_active(&owner);
     owner.send(put("/orders/1", 5)).is(412, "stale-token");

@@ -258,12 +258,12 @@ fn the_store_command_reads_a_prefix_of_active_gates_and_changes_it_only_after_th
     says(
         &run(&a, "store export marks.jsonl"),
         0,
-        &["exported 1 mark", "not clean", "can still change it"],
+        &["exported 1 mark", "not clean", "can still change them"],
     );
     says(
         &run(&a, "store import marks.jsonl"),
         1,
-        &["nothing was changed", "stop every instance"],
+        &["nothing was changed", "stop every gate"],
     );
     assert_eq!([a.stop(), b.stop()], [Some(0); 2]);
     says(

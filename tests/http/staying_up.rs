@@ -489,14 +489,14 @@ fn on_a_disk_that_fills_up_the_log_says_it_once() {
         std::thread::sleep(Duration::from_millis(200));
     }
     assert_eq!(gate.log().matches("a commit failed").count(), 1, "{}", gate.log());
-    assert!(!gate.log().contains("the store is back"), "{}", gate.log());
+    assert!(!gate.log().contains("the marks are back"), "{}", gate.log());
     gate.limit_files(None);
     wait_until("a successful raise", || {
         gate.send(put("/orders/1", 35)).status == 200
     });
-    gate.wait_for_log("the store is back");
+    gate.wait_for_log("the marks are back");
     assert_eq!(
-        gate.log().matches("the store is back").count(),
+        gate.log().matches("the marks are back").count(),
         1,
         "{}",
         gate.log()

@@ -690,11 +690,11 @@ fn files_that_do_not_fit_are_problems_at_their_line_and_column() {
     for (upstream, says) in [
         (
             tls("http://127.0.0.1:9", "server_name: x"),
-            "is for a backend with https://",
+            "is for a store with https://",
         ),
         (
             tls("unix:/run/s.sock", "server_name: x"),
-            "is for a backend with https://",
+            "is for a store with https://",
         ),
         (
             tls("https://127.0.0.1:9", "server_name: \"a b\""),

@@ -32,7 +32,7 @@ fn an_election_of_others_is_followed_for_one_term() {
     fs::write(&term, "leader\n").unwrap();
     let (code, printed) = run(hold(&lock, &[], "true"));
     assert!(
-        code == 125 && printed.contains("not a number"),
+        code == 125 && printed.contains("not a token"),
         "{code}: {printed}"
     );
 }

@@ -247,7 +247,9 @@ def election():
 def own_api():
     guide = Guide("docs/own-api.md")
     shutil.copy(ROOT / "examples/api/shop.py", DATA / "gate")
+    assert all("-c FILE" in sh(GATE, f"! fencegate {words} 2>&1") for words in ["serve", "check", "explain GET /", "lock-down"])
     guide.save(GATE, "fence.yaml")
+    assert "ok" in sh(GATE, "fencegate check")
     for part in ["fencegate explain", "shop.py &", "ORDER=", "fencegate verify"]:
         guide.run(GATE, part)
     assert "order/7" in sh(GATE, "etcdctl get --prefix /fencegate/shop/")
@@ -266,6 +268,7 @@ def own_api():
     ]:
         assert under(lock, request) == '"ok"\n' and "wrong-lock" in under("order/8", request)
         assert "stale-token" in sh(GATE, f"curl -X PUT -H 'Fencing-Token: 2' http://127.0.0.1:8080{path}")
+    assert "wrong-lock" in under("order/7", "-X PUT -d 1 $API/orders/07")
     assert sh(GATE, "curl http://127.0.0.1:8080/orders/7") == '"refunded"\n'
     guide.assert_all_used()
 

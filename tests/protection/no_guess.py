@@ -64,6 +64,10 @@ def policy_that_demands_encryption():
         sh(GATE, "mc admin policy detach store encrypted --user job || true")
         attach("encrypted", {"Effect": "Deny", "Action": ["s3:PutObject"], "Resource": ["arn:aws:s3:::lake/*"], "Condition": condition})
         assert (said := sh(JOB1, f"! {bypass}")).startswith("open") and "x-amz-server-side-encryption" in said, said
+    # Only the policy shows the key's name.
+    condition = {"StringNotEquals": {"s3:x-amz-server-side-encryption-aws-kms-key-id": "key"}}
+    attach("one-key", {"Effect": "Deny", "Action": ["s3:PutObject"], "Resource": ["arn:aws:s3:::lake/*"], "Condition": condition})
+    assert (said := sh(JOB1, f"! {bypass}")).startswith("open") and "kms-key-id" in said, said
     sh(GATE, steps.lines(""))
     assert sh(JOB1, bypass).startswith("closed")
     said = sh(JOB1, steps.verify)
@@ -77,8 +81,8 @@ def writes(user, url):
 
 def account_at_nginx():
     providers.prepare()
-    sh(STORE, f"mkdir -p www/own; for U in job.1 job-1 other; do echo $U:$(openssl passwd -apr1 {PASSWORD}); done > users")
-    site = "listen 9443; root www; dav_methods PUT DELETE; auth_basic store; auth_basic_user_file users;"
+    sh(STORE, f"mkdir -p www/own www/owner; for U in job.1 job-1 other; do echo $U:$(openssl passwd -apr1 {PASSWORD}); done > users")
+    site = "listen 9443; root www; dav_methods PUT DELETE MOVE COPY; auth_basic store; auth_basic_user_file users;"
     load = providers.start_nginx(f"server {{ {site} }}")
     os.environ.update(FENCEGATE_STORE_PASSWORD=PASSWORD)
     assert "Other applications can no longer write" in sh(GATE, INIT + "http://job.1@store:9443/own -o all.yaml")
@@ -88,6 +92,10 @@ def account_at_nginx():
     assert indented(sh(GATE, "fencegate lock-down")) == steps.lock_down
     load(f"server {{ {steps.lines('')} {site} }}")
     assert [writes(user, "http://store:9443/own/a") for user in ["job.1", "job-1", "other"]] == [False, True, True]
+    assert writes("job.1", "http://store:9443/owner/a")
+    for user, target, status in [("job.1", "http://store:9443/own/b", 403), ("job.1", "/own/b", 403), ("job.1", "/owner/b", 204), ("other", "/own/b", 204)]:
+        copy = f"curl -o /dev/null -w '%{{http_code}}' -u {user}:{PASSWORD} -X COPY -H 'Destination: {target}' http://store:9443/owner/a"
+        assert sh(JOB1, copy) == str(status), (user, target)
     assert sh(JOB1, steps.verify).endswith("and so is a direct one with this login\n")
 
 
@@ -98,6 +106,7 @@ def account_at_apache():
     steps = Steps.begin(f"{store.variables} {INIT} --lock-down account {store.url}", "")
     store.lock_down(steps)
     assert [writes(user, "http://store:9002/own/a") for user in ["job", "other", "reader"]] == [False, True, False]
+    sh(JOB1, f"! curl -f -u job:{PASSWORD} -X COPY -H 'Destination: http://store:9002/own/b' http://store:9002/second/a")
     sh(JOB2, f"URL={store.url}; {store.script(CLIENTS['the job'], 'read', 'own')}; ! curl -f -X PUT -d 1 http://store:9002/own/a")
     assert sh(JOB1, f"export {store.variables}; {steps.verify}").endswith("and so is a direct one with this login\n")
 
@@ -133,6 +142,8 @@ def as_amazon_documents_it():
         assert json.loads(steps.lines(""))["Statement"][0]["Resource"] == [f"arn:{partition}:s3:::lake{end}" for end in ["", "/job/*"]]
         assert "untried at Amazon" in steps.text and "lock_down: network" in steps.text
         assert indented(sh(GATE, f"fencegate lock-down -c {partition}.yaml")) == steps.lock_down
+    for words in [f"AWS_REGION=cn-north-1 {INIT} http://db/lake -o region.yaml", "fencegate lock-down -c region.yaml"]:
+        assert "arn:aws-cn:s3:::lake" in sh(GATE, words)
     steps = Steps(sh(GATE, f"{INIT} --lock-down network http://{host}/lake/job http://{host}/logs"))
     assert [json.loads(block)["Resource"] for block in steps.blocks] == [f"arn:{partition}:s3:::{place}/*" for place in ["lake/job", "logs"]]
     assert "policy of the bucket lake:" in steps.text and "policy of the bucket logs:" in steps.text

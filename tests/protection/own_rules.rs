@@ -62,6 +62,19 @@ fn in_redis_only_the_listed_commands_and_keys_pass() {
 }
 
 #[test]
+fn a_queued_write_does_not_outlast_the_rule_that_has_let_it_pass() {
+    let (server, mut gate) = redis::start_with(redis::setup(REDIS));
+    let mut old = Client::holder(&gate, 33);
+    old.send_all(&["MULTI", "SET cache:a late"]);
+    assert_eq!(old.replies(2), ["+OK", "+QUEUED"]);
+    gate.setup = redis::setup(&REDIS.replace("cache:*", "other:*"));
+    gate.reload();
+    assert_eq!(Client::holder(&gate, 34).ask("SET cache:a new"), "+OK");
+    says(&old.ask("EXEC"), &["FENCED draining"]);
+    assert_eq!(server.client().ask("GET cache:a"), "new");
+}
+
+#[test]
 fn check_refuses_a_rule_that_would_pass_too_much_and_warns_of_one_that_hides_another() {
     let said = |keys: &str, rules: &str| {
         let text = format!(
@@ -110,6 +123,16 @@ fn check_refuses_a_rule_that_would_pass_too_much_and_warns_of_one_that_hides_ano
             "hides rule \"b\" for each SET",
         ),
         (http, pass("path: /o/search, methods: [POST, GET]", order), ""),
+        (
+            redis,
+            pass("commands: [FLUSHDB]", key),
+            "FLUSHDB can change keys that have a fence",
+        ),
+        (
+            redis,
+            pass("commands: [EVAL], undeclared_keys: true", key),
+            "EVAL can change keys",
+        ),
         (redis, pass("commands: [FUNCTION]", key), ""),
     ] {
         let said = said(keys, &rules);
@@ -153,7 +176,9 @@ fn verify_only_claims_an_exact_path() {
             .all(|method| !arrived.contains(method)),
         "{arrived}"
     );
-    job.verify(&via("/login")).fails("gate", "refuses each write");
+    job.verify(&via("/login")).fails("gate", "action: pass");
+    job.verify(&via("/stock"))
+        .fails("gate", "a query field that names the resource is missing");
     job.verify(&via("/orders/7/")).fails("gate", "refuses each write");
 }
 

@@ -124,8 +124,7 @@ def buckets():
         [f"{site} {second}"],
     ]:
         assert_one_fence(runs, write)
-    for runs in at_once_and_added(f"{site}/lake", "http://lake.store:9000/day"):
-        assert_one_fence(runs, write, f"{PUT} $URL/day/a")
+    assert f"{site}/lake/day in place" in sh(GATE, f"! fencegate init -o other.yaml {site}/lake http://lake.store:9000/day 2>&1")
     [gate] = vias(NAMED + site)
     assert WARNING in init(f"{NAMED}{second}/lake").text
     with serving():

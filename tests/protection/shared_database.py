@@ -122,7 +122,9 @@ def password_of_the_locked_account():
     sh(STORE, MARIADB, "ALTER USER job REQUIRE NONE")
     for words, cure in [("", "REQUIRE SUBJECT"), ("--undo", "RENAME USER")]:
         assert (done := step(words)).returncode != 0 and cure in done.stderr.splitlines()[-1], done
-    sh(STORE, MARIADB, "ALTER USER job IDENTIFIED BY ''")
+    sh(STORE, MARIADB, "ALTER USER job ACCOUNT UNLOCK")
+    assert (done := step()).returncode != 0 and "an open account" in done.stderr.splitlines()[-1], done
+    sh(STORE, MARIADB, "ALTER USER job IDENTIFIED BY '' ACCOUNT LOCK")
     assert step().returncode == 0
     sh(STORE, MARIADB, "ALTER USER job IDENTIFIED BY 'another-password'")
     for _ in range(2):

@@ -234,10 +234,7 @@ fn tokens_of_another_kind_are_refused_whole() {
     let before = to.contents();
     fs::copy(from.path("marks.jsonl"), to.path("marks.jsonl")).unwrap();
     let (text, code) = to.run_refused(&["import", "marks.jsonl"]);
-    assert!(
-        text.contains("c: integer in the store, pair in the export"),
-        "{text}"
-    );
+    assert!(text.contains("c: integer here, pair in the export"), "{text}");
     assert_eq!(code, 1);
     assert_eq!(to.contents(), before);
 }
@@ -257,16 +254,13 @@ fn a_store_that_an_instance_has_open_is_left_alone() {
         &["import", "--dry-run", "marks.jsonl"],
     ] {
         let (text, code) = store.run_refused(verb);
-        assert!(
-            text.contains("an instance has these marks open; stop it"),
-            "{text}"
-        );
+        assert!(text.contains("a gate has these marks open; stop it"), "{text}");
         assert_eq!(code, 1);
     }
     // This also holds without the lock file, because the marks file itself is locked too.
     fs::remove_file(store.folder().join("lock")).unwrap();
     let (text, _) = store.run_refused(&["export"]);
-    assert!(text.contains("an instance has these marks open"), "{text}");
+    assert!(text.contains("a gate has these marks open"), "{text}");
 }
 
 #[test]

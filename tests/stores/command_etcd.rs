@@ -115,7 +115,7 @@ fn an_owner_is_named_and_keeps_an_import_out() {
         "{said}"
     );
     let (text, code) = shared.run_refused(&["import", "marks.jsonl"]);
-    assert!(text.contains("owns the prefix; stop every instance"), "{text}");
+    assert!(text.contains("owns the prefix; stop every gate"), "{text}");
     assert_eq!(code, 1);
     assert_eq!(inspect(&shared)["marks"], before["marks"]);
     owner.ledger.close(true).unwrap();
@@ -219,7 +219,7 @@ fn an_operators_word_is_taken_where_there_is_something_to_adopt() {
     let etcd = Etcd::one();
     let (folder, shared) = (ConfiguredStore::new(), etcd_store(&etcd));
     let (text, code) = folder.run_refused(&["adopt", "--reason", "restored"]);
-    assert!(text.contains("only a store in etcd can be adopted"), "{text}");
+    assert!(text.contains("only marks in etcd can be adopted"), "{text}");
     assert_eq!(code, 2);
     let (text, code) = shared.run_refused(&["adopt", "--reason", "restored"]);
     assert!(text.contains("there is nothing to adopt"), "{text}");

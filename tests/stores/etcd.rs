@@ -182,7 +182,7 @@ fn one_of_two_owns_and_the_other_comes_when_it_ends() {
     let mut second = Instance::start(second);
     wait_for("a standby that knows the owner", || {
         let status = second.agent.status();
-        (status.role == Role::Standby && status.owner.as_deref() == Some("an instance")).then_some(())
+        (status.role == Role::Standby && status.owner.as_deref() == Some("a gate")).then_some(())
     });
     assert!(second.is_quiet());
     owner.ledger.close(true).unwrap();
@@ -384,7 +384,7 @@ fn a_reader_sees_one_revision_and_owns_nothing() {
     owner.make(raise("a", 6)).unwrap();
     owner.make(raise("b", 6)).unwrap();
     assert_eq!(reader.scan("", None, 9).unwrap(), [("a".to_owned(), mark(5))]);
-    assert_eq!(reader.view().owner.as_deref(), Some("an instance"));
+    assert_eq!(reader.view().owner.as_deref(), Some("a gate"));
     assert_eq!(reader.view().made_in.as_ref(), Some(&reader.view().cluster));
     let refused = adopt(settings(etcd.endpoints()), "why not", "ops").unwrap_err();
     assert!(

@@ -119,7 +119,7 @@ fn the_record_is_exact_again_when_there_is_room() {
         wait_until("a commit", || {
             gate.send(put("/a/1", 1)).is_ok();
             gate.send(put("/b/1", 1)).is_ok();
-            gate.log().contains("the store is back")
+            gate.log().contains("the marks are back")
         });
         assert_after_crash(&mut gate, &["a", "b"], &["c"]);
     }

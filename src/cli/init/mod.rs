@@ -60,7 +60,7 @@ pub(super) struct Arguments {
     /// The private key of that certificate.
     #[arg(long, value_name = "FILE", requires = "tls_cert")]
     tls_key: Option<PathBuf>,
-    /// How the stores are closed to the job [default: network for a store that is seen to be hosted, else account].
+    /// How the stores are closed to the job [default: network for a store that is seen to be hosted, else account; at nginx and Apache, all other writers are stopped unless you give account].
     #[arg(long, value_name = "WAY")]
     lock_down: Option<LockDown>,
     #[command(flatten)]

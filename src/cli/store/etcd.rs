@@ -200,7 +200,7 @@ fn submit(ledger: &EtcdLedger, changes: &[Change]) -> Result<(), StoreError> {
 
 fn owned(owner: &str) -> Failed {
     Failed::now(format!(
-        "nothing was changed: {owner} owns the prefix; stop every instance. If that one is gone already, wait until its \
+        "nothing was changed: {owner} owns the prefix; stop every gate. If that one is gone already, wait until its \
          lease has run out (owner_ttl)"
     ))
 }

@@ -151,7 +151,7 @@ impl From<OpenError> for Failed {
     fn from(error: OpenError) -> Failed {
         Failed::now(match error {
             OpenError::InUse { folder } => format!(
-                "{}: an instance has these marks open; stop it, or ask it: fencegate fences list",
+                "{}: a gate has these marks open; stop it, or ask it: fencegate fences list",
                 folder.display()
             ),
             other => other.to_string(),

@@ -183,12 +183,11 @@ impl Keeper {
         match self.ledger.is_shared() {
             true => (
                 Reason::NotOwner,
-                "this instance is not active now: another one may be",
+                "this gate is not active now: another one may be",
             ),
-            false if self.work.is_sealed() => (
-                Reason::Draining,
-                "this instance is stopping; send the request again",
-            ),
+            false if self.work.is_sealed() => {
+                (Reason::Draining, "this gate is stopping; send the request again")
+            }
             false => (
                 Reason::StoreUnavailable,
                 "the disk of the marks is full or broken, so that a crash would go unnoticed: only reads are forwarded",

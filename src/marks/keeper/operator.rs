@@ -86,7 +86,7 @@ pub enum OperatorError {
     #[error("the gate can't save the change now; fencegate keeps trying")]
     Unstored,
     /// This instance does not own the fences. Another one may.
-    #[error("this instance does not own the fences; ask the one that is active")]
+    #[error("this gate does not own the fences; ask the one that is active")]
     NotOwner,
     /// The store can't be read.
     #[error(transparent)]

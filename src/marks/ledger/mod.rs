@@ -161,7 +161,7 @@ pub enum StoreError {
     #[error("the marks can't be reached: {0}")]
     Away(String),
     /// Another instance owns the marks, or none does.
-    #[error("this instance does not own the marks")]
+    #[error("this gate does not own the marks")]
     NotOwner,
     /// The ledger is closed.
     #[error("the marks are closed")]

@@ -246,7 +246,7 @@ fn title(reason: Reason) -> &'static str {
         Reason::UpgradeRefused => "Upgrades are not accepted",
         Reason::Draining => "Older writes have not settled yet",
         Reason::StoreUnavailable => "The token can't be made durable now",
-        Reason::NotOwner => "This instance does not own the fences",
+        Reason::NotOwner => "This gate does not own the fences",
         Reason::Overloaded => "Too many requests are already waiting",
         Reason::UpstreamUnreachable => "The store can't be reached",
         Reason::UpstreamFailed => "The store's answer is lost",

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::credentials::{CredentialKeys, User};
-use super::warnings::{may_have_keys, warning_about_name, warning_in_rule};
+use super::warnings::{may_have_keys, warning_about_name, warning_about_passing, warning_in_rule};
 use crate::base::url::Host;
 use crate::config::{
     ActionOrPass, Choice, Configured, Count, Cover, Credentials, File, Flag, Form, FormatKeys, Lint, Linted,
@@ -275,7 +275,12 @@ impl RuleKeys {
         };
         let about = (&self.places, self.action);
         let fences = match reader.passes(&self.places, &self.r#match.places, "commands") {
-            true => Vec::new(),
+            true => {
+                let commands = self.r#match.commands.iter().flatten().map(|name| &**name);
+                let warning = warning_about_passing(commands, self.r#match.undeclared_keys);
+                reader.warn_at_value(&self.places, "action", warning);
+                Vec::new()
+            }
             false => fences_of(reader, about, single, self.fences.take(), one)?,
         };
         self.r#match.warn(reader, self.action, &fences);

@@ -82,6 +82,19 @@ pub(super) fn warning_in_rule(name: &str, has_keys: bool, action: Action) -> Opt
     Some(format!("{} {warning}", name.to_ascii_uppercase()))
 }
 
+/// A warning about a rule with `action: pass` whose commands can change keys that they don't name.
+pub(super) fn warning_about_passing<'c>(
+    mut commands: impl Iterator<Item = &'c str>,
+    undeclared_keys: bool,
+) -> Option<String> {
+    let wide = commands
+        .find(|name| undeclared_keys || has("flushall flushdb swapdb debug replicaof slaveof", name))?;
+    Some(format!(
+        "{} can change keys that have a fence, so a stale holder gets past it; fence or deny that command",
+        wide.to_ascii_uppercase()
+    ))
+}
+
 pub(super) fn may_have_keys(name: &str) -> bool {
     !is_only(name, &[KEYLESS, KEYLESS_READS])
 }

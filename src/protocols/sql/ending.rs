@@ -178,10 +178,7 @@ impl Doubt {
                 Reason::UpstreamTimeout,
                 "the server did not answer within response_timeout",
             ),
-            Doubt::Disowned => (
-                Reason::UpstreamFailed,
-                "this instance has stopped being the owner",
-            ),
+            Doubt::Disowned => (Reason::UpstreamFailed, "this gate has stopped being the owner"),
             Doubt::LongBatch => (Reason::UpstreamFailed, "the gate has broken off a batch"),
         };
         Refusal::new(reason, format!("{why}; {UNKNOWN}"))

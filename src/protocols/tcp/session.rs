@@ -327,7 +327,7 @@ impl<'a, 'k> Session<'a, 'k> {
             return Err(Stop::Cut(cut));
         }
         if let Cut::NotOwner = cut {
-            let why = "this instance stopped being the owner".into();
+            let why = "this gate stopped being the owner".into();
             return Err(Stop::Broken(Reason::NotOwner, why));
         }
         (self.watch, self.was_cut) = (None, true);

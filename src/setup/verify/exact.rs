@@ -15,9 +15,12 @@ pub(super) async fn narrow(mut place: Place, target: &str, accepts_claims: bool)
     else {
         return place;
     };
+    // A rule that is there, but gives no fence, says more than the lack of one below it.
+    let has_rule =
+        |report: &Report| is_fenced(report) || below.refusal.is_some() && report.refusal != below.refusal;
     if !write_at(&place.gates[0], target)
         .await
-        .is_ok_and(|report| is_fenced(&report))
+        .is_ok_and(|report| has_rule(&report))
     {
         return place;
     }
@@ -38,15 +41,14 @@ pub(super) async fn narrow(mut place: Place, target: &str, accepts_claims: bool)
     }
 }
 
-/// The report on the first kind of write that has a fence here, or else on a PUT.
+/// The report on the first kind of write that has a fence here. Otherwise that on one which passes, or on a PUT.
 async fn write_at(gate: &Gate, target: &str) -> Result<Report, NoReport> {
+    let mut reports = Vec::new();
     for method in WRITES {
-        let report = gate.ask(target, method).await?;
-        if is_fenced(&report) {
-            return Ok(report);
-        }
+        reports.push(gate.ask(target, method).await?);
     }
-    gate.ask(target, "PUT").await
+    reports.sort_by_key(|report| (!is_fenced(report), report.refusal.is_some()));
+    Ok(reports.swap_remove(0))
 }
 
 fn is_fenced(report: &Report) -> bool {

@@ -15,6 +15,9 @@ pub(super) fn check_rules(place: &Place, locks: &[String]) -> Outcome {
         _ if place.extent == Extent::Unclear => {
             ". A rule fences only this very path. If the job writes nothing below it, add --accept-claims"
         }
+        Data::Files if place.resources().iter().any(|one| one.name.contains(&place.name)) => {
+            ". Each object here has its own resource, so name one in the URL"
+        }
         _ if place.path.is_empty() => ". Name the job's folder, bucket or database in the URL",
         _ => "",
     };

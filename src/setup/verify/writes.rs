@@ -88,7 +88,7 @@ impl<'w> Writes<'w> {
             Created::Claim(None) => {
                 self.is_by_claims = true;
                 Outcome::Shown(format!(
-                    "by claims, {seen}. The path has real data, so nothing was written"
+                    "by claims, {seen}. The path may have real data, so nothing was written"
                 ))
             }
             Created::Claim(Some(status)) => {

@@ -27,7 +27,7 @@ pub fn settings(endpoints: Vec<String>) -> Settings {
         login: None,
         tls: None,
         settle_after: SettleAfter::new(SETTLE),
-        instance: "an instance".to_owned(),
+        instance: "a gate".to_owned(),
     }
 }
 

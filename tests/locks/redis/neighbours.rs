@@ -37,7 +37,7 @@ fn a_lock_of_another_library_is_busy_and_has_no_number() {
             command => assert!(!server.client().ask(command).starts_with('-')),
         }
         let said = assert_ends(hold(&url, name).args(["--wait", "2s"]), 75, &[]);
-        assert!(!said.contains("its number") && !said.contains("answer"), "{said}");
+        assert!(!said.contains("its token") && !said.contains("answer"), "{said}");
         assert_eq!(write(&gate, name, last), 503, "{name}");
         assert_eq!(server.client().ask(&format!("DEL {name}")), ":1");
         assert_guards(&gate, name, Job::start(&mut hold(&url, name)));

@@ -20,17 +20,9 @@ fn sentinels_lead_hold_and_the_gate_to_the_primary() {
     let (_stub, gate) = gate(&url, "");
     let job = Job::start(&mut hold(&url, "docs"));
     for (url, code, words) in [
-        (format!("redis-sentinel://{sentinels}/2#main"), 75, "its number"),
-        (
-            format!("redis://{sentinels}/2?master_name=main"),
-            75,
-            "its number",
-        ),
-        (
-            format!("redis://{}/2", all.servers[0].address()),
-            75,
-            "its number",
-        ),
+        (format!("redis-sentinel://{sentinels}/2#main"), 75, "its token"),
+        (format!("redis://{sentinels}/2?master_name=main"), 75, "its token"),
+        (format!("redis://{}/2", all.servers[0].address()), 75, "its token"),
         (
             format!("sentinel://{sentinels}/other"),
             125,

@@ -62,12 +62,12 @@ fn a_state_of_the_server_is_told_as_what_it_is() {
         (
             "SET {job}:fencing-token x",
             "DEL {job}:fencing-token",
-            "last number",
+            "last token",
         ),
         (
             "SET {job}:fencing-token 9007199254740992",
             "DEL {job}:fencing-token",
-            "last number",
+            "last token",
         ),
     ] {
         server.ask(begin);

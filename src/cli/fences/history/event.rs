@@ -117,7 +117,7 @@ impl Event {
                 Kind::Gap,
                 "a gate took over after an unclean stop: the last lines before it may be lost",
             ),
-            record::NEW_STORE => (Kind::Gap, "the gate has begun without marks"),
+            record::NEW_STORE => (Kind::Gap, "the store is new: it has no earlier marks"),
             record::DROPPED => (Kind::Gap, "the gate has dropped lines"),
             record::RAISED_AGAIN => {
                 return Some(Event {

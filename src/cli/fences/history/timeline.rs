@@ -73,7 +73,7 @@ impl Timeline {
         let (certainty, why) = match (last, next) {
             (None, _) => (
                 "unknown",
-                "Check the name, and add older files and those of other instances.",
+                "Check the name, and add older files and those of other gates.",
             ),
             (Some(last), Some(next)) if next.before == last.token => {
                 ("confirmed", "The next change of the mark confirms this.")

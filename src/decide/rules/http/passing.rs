@@ -13,7 +13,7 @@ use crate::decide::rules::{AnyRule, Reads};
 impl Rule {
     /// This rule passes, and takes the request.
     pub(super) fn let_pass(&self, asked: &Asked<'_>, path: &Segments, claims: &mut Claims) {
-        claims.meet_passing(self, &asked.request.from);
+        claims.meet_passing(self, asked.write, &asked.request.from);
         if !self.path.is_any() && (path.tail.is_some() || path.text.contains(';')) {
             claims.object(deny(Reason::AmbiguousPath, ODD_PATH, Some(self)));
         }

@@ -199,7 +199,7 @@ impl RedisRule {
     fn claim(&self, act: &Act<'_>, key: Key<'_>, rules: &RedisRules, notes: &mut Notes) {
         let Notes { claims, captured, .. } = notes;
         if self.passes() {
-            return claims.meet_passing(self, &act.from);
+            return claims.meet_passing(self, key.write, &act.from);
         }
         if !claims.meet(self, key.write, &act.from, "the rule denies it") {
             return;

@@ -7,6 +7,7 @@
 //! The strictest term wins, and the order of the claims never changes the verdict. Rules that only observe
 //! are judged in the same way, but apart from the rules that enforce.
 
+mod decision;
 mod former;
 mod merged;
 mod objection;
@@ -24,7 +25,7 @@ pub(crate) use self::objection::{Fault, Objection};
 use super::named::Choice;
 use super::sent::Found;
 use super::{Action, Locks, Missing, Mode, Policy, Reads, RuleTerms, Sender, Unmatched};
-use crate::base::{Token, TokenFormat};
+use crate::base::TokenFormat;
 
 /// What the rules say about a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -83,12 +84,11 @@ pub(crate) struct Claims {
     has_conflict: bool,
     meets_enforcing_rule: bool,
     meets_passing_rule: bool,
+    writes_exempt: bool,
     writes_unmatched: bool,
     /// A rule that enforces lets a write pass without its token.
     lacks_token: bool,
 }
-
-// ---- what a protocol tells
 
 impl Claims {
     #[inline]
@@ -98,6 +98,7 @@ impl Claims {
         self.foreign_writes.clear();
         (self.has_foreign_read, self.lacks_token, self.meets_passing_rule) = (false, false, false);
         (self.refusal, self.rule, self.drain_timeout) = (None, None, None);
+        self.writes_exempt = false;
         (
             self.has_conflict,
             self.meets_enforcing_rule,
@@ -126,9 +127,10 @@ impl Claims {
     }
 
     /// A rule with `action: pass` takes the request, or one of its keys. It reads no token, so `allow` is about all requests.
-    pub(super) fn meet_passing(&mut self, rule: &RuleTerms, from: &Sender<'_>) {
+    pub(super) fn meet_passing(&mut self, rule: &RuleTerms, write: bool, from: &Sender<'_>) {
         self.rule = Some(self.rule.map_or(rule.index, |first| first.min(rule.index)));
         self.meets_passing_rule = true;
+        self.writes_exempt |= write;
         if !rule.allows(from) {
             self.object(Objection::new(Fault::Excluded, Some(rule)));
         }
@@ -331,147 +333,6 @@ impl Claims {
                 None
             }
         }
-    }
-}
-
-// ---- what is decided
-
-impl Claims {
-    /// The verdict on all that was told so far.
-    #[inline]
-    pub(crate) fn verdict(&self) -> Verdict {
-        if (self.refusal.is_some() || self.has_conflict)
-            && let Some(objection) = self.with_conflicts(self.refusal, None)
-        {
-            return Verdict::Refuse(objection);
-        }
-        match (self.drain_timeout, self.is_observed()) {
-            (Some(_), _) => Verdict::Compare,
-            (None, true) => Verdict::Observe,
-            (None, false) => Verdict::Pass,
-        }
-    }
-
-    /// Why the request is refused, or why the first rule that observes would refuse it.
-    pub(crate) fn objection(&self) -> Option<Objection> {
-        match self.verdict() {
-            Verdict::Refuse(objection) => Some(objection),
-            Verdict::Pass | Verdict::Observe | Verdict::Compare => {
-                self.observers().find_map(|observer| observer.objection)
-            }
-        }
-    }
-
-    /// An objection in words, with the names of the locks if it is about them.
-    pub(crate) fn detail(&self, objection: Objection) -> &str {
-        let foreign = self.foreign_writes.iter().find(|(noted, _)| *noted == objection);
-        foreign.map_or(objection.detail(), |(_, why)| why)
-    }
-
-    /// Whether a read passes without a comparison, because the client's tokens come from other locks.
-    pub(crate) fn has_foreign_read(&self) -> bool {
-        self.has_foreign_read
-    }
-
-    /// The rules that only observe, and have a claim or an objection.
-    pub(crate) fn observers(&self) -> impl Iterator<Item = Observer> {
-        self.observers.iter().map(|observer| Observer {
-            objection: self.with_conflicts(observer.objection, Some(observer.rule)),
-            ..*observer
-        })
-    }
-
-    /// Whether there are any [`Claims::observers`].
-    #[inline]
-    pub(crate) fn is_observed(&self) -> bool {
-        !self.observers.is_empty()
-    }
-
-    /// Whether a rule that enforces takes the request, or the request is refused without a rule.
-    pub(crate) fn is_enforced(&self) -> bool {
-        self.meets_enforcing_rule || self.refusal.is_some()
-    }
-
-    /// Whether rules with `action: pass` say that the request needs no fence.
-    #[inline]
-    pub(crate) fn is_exempt(&self) -> bool {
-        self.meets_passing_rule
-            && !self.meets_enforcing_rule
-            && !self.writes_unmatched
-            && self.verdict() == Verdict::Pass
-    }
-
-    /// Whether the request may change something without a token that an enforcing rule compares.
-    pub(crate) fn writes_without_token(&self) -> bool {
-        let is_loose =
-            |claim: Merged<'_>| claim.write && (claim.token.is_none() || claim.mode == Mode::Observe);
-        self.writes_unmatched || self.all().any(is_loose) || self.objection().is_some()
-    }
-
-    /// Whether the request may change something that no rule takes.
-    pub(crate) fn writes_unmatched(&self) -> bool {
-        self.writes_unmatched
-    }
-
-    /// Whether a token that the client has sent would not stop the write, or some part of it. Rules that only
-    /// observe don't count.
-    #[inline]
-    pub(crate) fn is_uncompared(&self) -> bool {
-        self.writes_unmatched
-            || self.lacks_token && self.all().all(|claim| !claim.write || claim.token.is_none())
-    }
-
-    /// The index of the first of the listener's rules that takes a part of the request.
-    pub(crate) fn rule(&self) -> Option<usize> {
-        self.rule
-    }
-
-    /// How long the request may wait for older writes.
-    pub(crate) fn drain_timeout(&self) -> Duration {
-        self.drain_timeout.unwrap_or_default()
-    }
-
-    /// One claim for each resource, in the order in which the request names them. A resource that rules of
-    /// both modes name has two.
-    #[inline]
-    pub(crate) fn all(&self) -> impl ExactSizeIterator<Item = Merged<'_>> + Clone {
-        self.resources.iter().map(|(name, terms)| terms.on(name))
-    }
-
-    /// The claim with this index in [`Claims::all`].
-    #[inline]
-    pub(crate) fn get(&self, index: usize) -> Option<Merged<'_>> {
-        self.resources.get(index).map(|(name, terms)| terms.on(name))
-    }
-
-    /// The claims that are compared with the durable marks.
-    #[inline]
-    pub(crate) fn enforced(&self) -> impl Iterator<Item = Merged<'_>> + Clone {
-        self.all().filter(|claim| claim.mode == Mode::Enforce)
-    }
-
-    /// The highest token that came for the claim with this index, whose own token is the lowest.
-    pub(crate) fn highest(&self, index: usize) -> Option<Token> {
-        self.resources.get(index).map(|(_, terms)| terms.highest)
-    }
-
-    /// The gravest of `noted` and of the conflicts between claims, for the rules that enforce or for one
-    /// `observer`. Conflicts are found only now, because a later claim can change which rule they belong to.
-    fn with_conflicts(&self, noted: Option<Objection>, observer: Option<usize>) -> Option<Objection> {
-        if !self.has_conflict {
-            return noted;
-        }
-        let resources = self.resources.iter().enumerate();
-        let conflicts = resources.filter_map(|(index, (_, terms))| {
-            Some(Objection::to_claim(
-                terms.conflict()?,
-                (terms.rule, terms.mode),
-                terms.fence,
-                index,
-            ))
-        });
-        let own = conflicts.filter(|conflict| conflict.observer() == observer);
-        most_severe(&self.resources, noted.into_iter().chain(own))
     }
 }
 

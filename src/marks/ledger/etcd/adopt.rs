@@ -144,7 +144,7 @@ pub fn adopt(settings: Settings, reason: &str, by: &str) -> Result<Adopted, Open
         let (seen, found) = look_at_either_mode(&cluster).await?;
         if let Some(owner) = &seen.owner {
             let what =
-                format!("{owner} owns the prefix; adopt it once that instance is stopped or has given it up");
+                format!("{owner} owns the prefix; adopt it once that gate is stopped or has given it up");
             return Err(OpenError::Failed(what));
         }
         let Some(marker) = &seen.marker else {

@@ -38,7 +38,7 @@ pub(super) enum Failure {
     )]
     RequestTooLarge,
     /// The answer has more bytes than this client takes. Ask for less.
-    #[error("the value of one key in etcd has more bytes than this instance takes")]
+    #[error("the value of one key in etcd has more bytes than this gate takes")]
     AnswerTooLarge,
     /// etcd doesn't keep the requested revision any more.
     #[error("the revision that was read is compacted already")]

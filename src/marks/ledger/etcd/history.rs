@@ -131,7 +131,7 @@ impl History {
             }
             (Some(known), Some(found)) if known.adoption != found.adoption && found.earlier.is_empty() => {
                 return Trust::Untrusted(
-                    "the keys of the prefix were gone, and another instance has begun it again".to_owned(),
+                    "the keys of the prefix were gone, and another gate has begun it again".to_owned(),
                 );
             }
             (Some(known), Some(found)) if known.adoption != found.adoption => return Trust::Adopted,

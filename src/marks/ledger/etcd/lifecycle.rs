@@ -162,7 +162,7 @@ impl Lifecycle {
                 let marker = seen.marker.as_ref().map(|marker| &marker.value);
                 self.leases.look(&self.cluster, lease, marker).await;
                 Err(EnterError::Barred(format!(
-                    "{owner} is active alone (store.active: one); this instance serves as soon as that one stops"
+                    "{owner} is active alone (store.active: one); this gate serves as soon as that one stops"
                 )))
             }
             (Some(crew_state), None) => {
@@ -193,7 +193,7 @@ impl Lifecycle {
     fn bar(&self, why: Option<String>) {
         let before = std::mem::replace(&mut *self.barred.lock(), why.clone());
         if let Some(why) = why.filter(|why| Some(why) != before.as_ref()) {
-            tracing::warn!(why, "this instance stands by");
+            tracing::warn!(why, "this gate stands by");
         }
     }
 
@@ -277,7 +277,7 @@ impl Lifecycle {
         let mut status = self.status.lock();
         match (&status.history, &why) {
             (None, Some(why)) => tracing::error!(
-                "the marks in etcd may be older than what was acknowledged: {why}. This instance admits no writes until \
+                "the marks in etcd may be older than what was acknowledged: {why}. This gate admits no writes until \
                  the known history is back, or an operator adopts this one: fencegate store adopt -c FILE --reason WHY"
             ),
             (Some(_), None) => tracing::warn!("etcd's history is the known one again, or was adopted"),
@@ -399,7 +399,7 @@ struct Ending<'t>(&'t Tenure);
 
 impl Drop for Ending<'_> {
     fn drop(&mut self) {
-        self.0.end("this instance's ownership has ended");
+        self.0.end("this gate's ownership has ended");
     }
 }
 

@@ -243,5 +243,5 @@ pub(super) fn unchanged<T>(key: String, seen: Option<&AtRevision<T>>) -> Compare
 /// The owner's name for people.
 fn who(owner: &KeyValue) -> String {
     values::read::<OwnerValue>(owner.value())
-        .map_or_else(|_| "an instance of another version".to_owned(), |owner| owner.who)
+        .map_or_else(|_| "a gate of another version".to_owned(), |owner| owner.who)
 }

@@ -348,7 +348,7 @@ impl Renewal<'_> {
         let made = answer.kvs().first().map(etcd_client::KeyValue::create_revision);
         match made {
             Some(revision) if Revision(revision) == self.tenure.revision => Ok(()),
-            Some(_) => Err(Missed::Over("another instance owns the marks".to_owned())),
+            Some(_) => Err(Missed::Over("another gate owns the marks".to_owned())),
             None => Err(Missed::Over(
                 "the owner's key is gone: its lease has run out, or somebody deleted it".to_owned(),
             )),

@@ -29,7 +29,7 @@ pub(super) async fn check(cluster: Arc<Cluster>, at: usize) {
         tracing::warn!(
             endpoint,
             version = status.version(),
-            "this version of etcd can revoke leases early after a pause of its leader; then another instance takes \
+            "this version of etcd can revoke leases early after a pause of its leader; then another gate takes \
              over without need, and new holders wait for owner_ttl and settle_after. This is rarer, but still \
              possible, in etcd 3.4.31, 3.5.13 and later: upgrade etcd"
         );

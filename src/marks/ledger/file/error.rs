@@ -10,7 +10,7 @@ use crate::marks::ledger::StoreError;
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another instance uses the folder.
-    #[error("{}: another instance has these marks open; stop it, or give this one a folder of its own", .folder.display())]
+    #[error("{}: another gate has these marks open; stop it, or give this one a folder of its own", .folder.display())]
     InUse {
         /// The folder.
         folder: PathBuf,
@@ -89,7 +89,7 @@ pub(super) enum FileError {
     #[error("{0}")]
     Displaced(String),
     /// Another process has the file open.
-    #[error("another instance has it open")]
+    #[error("another gate has it open")]
     InUse,
 }
 

@@ -198,7 +198,7 @@ fn stands(path: &Path, open: io::Result<Metadata>) -> Result<(), FileError> {
     };
     let folder = path.parent().unwrap_or(path);
     Err(FileError::Displaced(format!(
-        "{}: {what}; the folder {} or the file in it was removed, renamed or replaced while this instance was running",
+        "{}: {what}; the folder {} or the file in it was removed, renamed or replaced while this gate was running",
         path.display(),
         folder.display()
     )))

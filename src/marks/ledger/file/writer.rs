@@ -391,7 +391,7 @@ impl Writer {
                     file = %self.folder.marks().display(),
                     %trouble,
                     "after a failed write the file of the marks does not hold what was acknowledged, so raises are refused from now \
-                     on. Stop this instance; {WAY_OUT}"
+                     on. Stop this gate; {WAY_OUT}"
                 );
                 self.down = None;
                 trouble.told()
@@ -422,7 +422,7 @@ fn say_displaced(trouble: &FileError) {
     tracing::error!(
         %trouble,
         "the files of the marks are not where they were, so raises are refused until the same files are there again. Put them \
-         back, or stop this instance. If only the lock file is gone, start it again then; if the marks are lost: {WAY_OUT}"
+         back, or stop this gate. If only the lock file is gone, start it again then; if the marks are lost: {WAY_OUT}"
     );
 }
 

@@ -29,7 +29,9 @@ impl<S: ClientSide> Exchange<'_, '_, S> {
         let (method, path) = (about.line.method(), about.line.path());
         let cure = match self.gate.settings.keys.s3 {
             Some(_) => END_IT.to_owned(),
-            None => format!("{END_IT}. If such requests change no data, give them a rule with action: pass"),
+            None => format!(
+                "{END_IT}. If it changes no data, a rule with action: pass spares holders the next one"
+            ),
         };
         let claims = about.names.claims.enforced();
         let resources: Vec<String> = claims.map(|claim| claim.resource.to_owned()).collect();
@@ -52,4 +54,4 @@ impl<S: ClientSide> Exchange<'_, '_, S> {
     }
 }
 
-const END_IT: &str = "end that request at the store, or restart the gate";
+const END_IT: &str = "end that request at the store, or kill the gate and start it again";

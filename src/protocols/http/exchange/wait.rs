@@ -213,7 +213,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     pub(super) fn not_owner(&mut self) -> Failure<'k> {
         match &self.flight {
             Some(flight) if !flight.is_committed() && flight.is_fenced_write() => self.cut(Cut::NotOwner),
-            _ => self.lose_answer("this instance stopped being the owner before the answer came"),
+            _ => self.lose_answer("this gate stopped being the owner before the answer came"),
         }
     }
 

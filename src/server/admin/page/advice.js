@@ -47,7 +47,7 @@ const ADVICE = {
     "The new token can't be saved or confirmed",
     "Look at System. Free space on the disk, or repair etcd or the lock service. Then let the client try again.",
   ],
-  "not-owner": ["This instance was not active", "Send clients to an instance whose /readyz answers 200. System says why this one stands by."],
+  "not-owner": ["This gate was not active", "Send clients to a gate whose /readyz answers 200. System says why this one stands by."],
   overloaded: ["Too many requests at once", "Let the client try again. If this happens often, increase max_waiting or max_connections."],
   "upstream-unreachable": ["The upstream can't be reached", "Nothing was sent. Check the upstream under System, then let the client try again."],
   "upstream-failed": ["The upstream's answer was lost", MAY_HAVE_HAPPENED],

@@ -42,7 +42,7 @@ function story({ reason, detail, client, token, highest, raised_by, raised_at, r
   const raiser = raised_by === "watch" ? "its lock had ended, so the gate" : actor(raised_by);
   const overtaken = raised_by
     ? [raiser, " had raised the mark to ", code(highest), raised_by_read && " by a read", " at ", time(raised_at), ` (${ago(raised_at)}).`]
-    : ["the gate had already seen ", code(highest), ". This instance doesn't remember which client sent it."];
+    : ["the gate had already seen ", code(highest), ". This gate doesn't remember which client sent it."];
   return [code(client), " sent token ", code(token), ", but ", overtaken];
 }
 

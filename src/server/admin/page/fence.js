@@ -76,5 +76,5 @@ function change({ type, by, token, reason, by_read }) {
 
 function noTimeline(fence) {
   return empty(fence?.raised_at && ["The mark last changed at ", time(fence.raised_at), ". "],
-    "This instance remembers no hand-over here. ", code("fencegate fences history"), " finds them in the log.");
+    "This gate remembers no hand-over here. ", code("fencegate fences history"), " finds them in the log.");
 }

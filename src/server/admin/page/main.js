@@ -86,7 +86,7 @@ function draw({ status, config, content }) {
   const zone = Intl.DateTimeFormat().resolvedOptions().timeZone;
   update(find("#alerts"), alerts(status, config));
   update(find("#content"), content);
-  update(find("footer"), "Updated at ", time(status.now), `. Times are in ${zone}. This instance started at `,
+  update(find("footer"), "Updated at ", time(status.now), `. Times are in ${zone}. This gate started at `,
     time(status.started_at), "; the log has earlier refusals and hand-overs.");
   if (isPaused) update(find("#live"), badge("warn", "Paused"));
   else update(find("#live"), isStreaming ? badge("good", "Live") : badge("plain", "Every 5 s"));

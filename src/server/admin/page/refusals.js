@@ -38,7 +38,7 @@ export async function loadRefusals(query, config) {
   const { refusals, total } = await get("refusals", { ...query, limit: ROWS_MAX });
   if (total === 0) {
     const isFiltered = Object.keys(query).length > 0;
-    return empty(isFiltered ? "This instance remembers no such refusal." : "No request was refused since this instance started.");
+    return empty(isFiltered ? "This gate remembers no such refusal." : "No request was refused since this gate started.");
   }
   return el("div", { class: "refusals" },
     total > refusals.length &&

@@ -18,7 +18,7 @@ export function rulesScreen() {
   return {
     title: "Rules",
     tab: "rules",
-    controls: hint("The first rule that matches decides. The numbers count from the start of this instance, ",
+    controls: hint("The first rule that matches decides. The numbers count from the start of this gate, ",
       "for each rule's present name and mode."),
     async load({ config }) {
       const { rules } = await get("rules");

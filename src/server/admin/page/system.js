@@ -29,7 +29,7 @@ export function systemScreen() {
   return {
     title: "System",
     tab: "system",
-    controls: hint("This instance, and the services that it needs."),
+    controls: hint("This gate, and the services that it needs."),
     async load({ status, config }) {
       if (checked) checked.at ??= status.now;
       const isReadable = status.role === "active" && status.store === "ok";
@@ -38,7 +38,7 @@ export function systemScreen() {
       const gates = config.store.active === "all" && (await get("gates").then(gateTable, failure));
       return [
         el("div", { class: "columns" },
-          section("Instances", card(instances(status, config))),
+          section("This gate", card(instances(status, config))),
           section("Marks", card(store(status, config.store)))),
         gates && section("Gates", gates),
         section("Upstreams", upstreams(config.listeners, checked, status.listeners), checked?.error && failure(checked.error),
@@ -55,10 +55,10 @@ export function systemScreen() {
 export function alerts(status, config) {
   const alert = (tone, ...text) => notice(tone, text, " ", link("system", {}, "Details"));
   return [
-    status.role === "standby" && config.store.active === "all" && alert("bad", "This instance stands by: ", status.why_standby, "."),
+    status.role === "standby" && config.store.active === "all" && alert("bad", "This gate stands by: ", status.why_standby, "."),
     status.role === "standby" && config.store.active !== "all" &&
-      alert("warn", "This instance stands by. Open the page of the active one", status.owner && [": ", code(status.owner)], "."),
-    status.role === "active" && !status.ready && alert("warn", "This instance is starting or stopping."),
+      alert("warn", "This gate stands by. Open the page of the active one", status.owner && [": ", code(status.owner)], "."),
+    status.role === "active" && !status.ready && alert("warn", "This gate is starting or stopping."),
     status.store !== "ok" && alert("bad", `The place of the marks is ${status.store}. New holders can't begin.`),
     status.marks_warning && alert("warn", `${status.marks_warning}.`),
     status.store_warning && alert("warn", `${status.store_warning}.`),
@@ -86,9 +86,9 @@ function instances(status, config) {
   const [isShared, areAllActive] = [config.store.kind === "etcd", config.store.active === "all"];
   const active = areAllActive ? "Every gate. Refusals and hand-overs are shown for this one" : code(status.owner ?? "not known");
   return [
-    ["This instance", [badge(status.ready ? "good" : "warn", status.role), " ", code(location.host)]],
+    ["Role", [badge(status.ready ? "good" : "warn", status.role), " ", code(location.host)]],
     ["Stands by because", status.why_standby],
-    isShared ? ["Active instance", active] : ["Others", "None: the marks are not shared"],
+    isShared ? ["Active gate", active] : ["Others", "None: the marks are not shared"],
     ["Started", [time(status.started_at), ` (${ago(status.started_at)})`]],
     ["Version", status.version],
     ["Last reload", !status.last_reload_successful && ["Refused. The log and ", code("fencegate check"), " say why."]],

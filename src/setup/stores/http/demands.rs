@@ -12,17 +12,16 @@ use crate::clients::http::s3_code;
 pub(super) struct Demand(Vec<(String, String)>);
 
 impl Demand {
-    /// The tries, in their order. `policy` is the store's answer to a read of the bucket's policy, which the job often may not make.
-    pub fn all(policy: Option<&Response<Bytes>>, has_tls: bool) -> Vec<Demand> {
-        let policy: Value = policy
-            .and_then(|answer| serde_json::from_slice(answer.body()).ok())
-            .unwrap_or_default();
-        let named = named_in(&policy);
+    /// The tries, in their order. `policies` are those of the bucket and of the job's user, as far as the job may read them.
+    pub fn all(policies: &[Value], has_tls: bool) -> Vec<Demand> {
+        let named = named_in(policies);
         let usual: [&[_]; 3] = [&[], &[(ENCRYPTION, "AES256")], &[(ENCRYPTION, "aws:kms")]];
         // Stores take a key of the client only over TLS.
         let usual = usual.into_iter().chain(has_tls.then_some(&OWN_KEY[..]));
         let mut all = Vec::new();
-        for demand in usual.map(|fields| named.and(fields)) {
+        // A statement may be about other places.
+        let plain = usual.clone().map(|fields| Demand::default().and(fields));
+        for demand in usual.map(|fields| named.and(fields)).chain(plain) {
             if !demand.0.is_empty() && !all.contains(&demand) {
                 all.push(demand);
             }
@@ -65,10 +64,21 @@ pub(super) fn policy_of(encoded_path: &str) -> String {
     format!("/{}?policy", encoded_path.split('/').nth(1).unwrap_or_default())
 }
 
+/// Null unless the answer has JSON.
+pub(super) fn policy_in<E>(answer: Result<Response<Bytes>, E>) -> Value {
+    let policy = answer
+        .ok()
+        .and_then(|answer| serde_json::from_slice(answer.body()).ok());
+    policy.unwrap_or_default()
+}
+
 /// Each field for which a statement denies all other values, or allows only these, with the first value.
-fn named_in(policy: &Value) -> Demand {
+fn named_in(policies: &[Value]) -> Demand {
     let mut found = Demand::default();
-    for statement in one_or_more(&policy["Statement"]) {
+    for statement in policies
+        .iter()
+        .flat_map(|policy| one_or_more(&policy["Statement"]))
+    {
         let wanted = if statement["Effect"] == "Deny" {
             "NotEquals"
         } else {
@@ -125,10 +135,10 @@ mod tests {
             {"Effect": "Deny", "Condition": {"ArnNotEqualsIfExists": {"s3:x-amz-server-side-encryption-aws-kms-key-id": "arn:1"}}},
             {"Effect": "Deny", "Condition": {"StringEquals": {"s3:x-amz-acl": "public-read"}}},
             {"Effect": "Allow", "Condition": {"StringEquals": {"s3:x-amz-copy-source": "a/b"}}}]}"#;
-        let all = Demand::all(Some(&Response::new(policy.into())), false);
+        let all = Demand::all(&[serde_json::from_str(policy).unwrap()], false);
         let first = Vec::from_iter(all[0].fields("PUT"));
         assert_eq!(first, [(ENCRYPTION, "aws:kms"), (FIELDS[1], "arn:1")]);
         assert_eq!(all[0].fields("GET").count(), 0);
-        assert_eq!([false, true].map(|tls| Demand::all(None, tls).len()), [2, 3]);
+        assert_eq!([false, true].map(|tls| Demand::all(&[], tls).len()), [2, 3]);
     }
 }

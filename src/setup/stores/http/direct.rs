@@ -6,8 +6,9 @@ use std::io;
 use bytes::Bytes;
 use hyper::Response;
 
+use super::account;
 use super::claims::UNKNOWN_REQUEST;
-use super::demands::{Demand, is_denied, policy_of};
+use super::demands::{Demand, is_denied, policy_in, policy_of};
 use crate::base::percent::{encoded, encoded_path};
 use crate::clients::http::{Head, Login, PASSWORD, field, s3_code};
 use crate::clients::{ClientError, connect, in_time};
@@ -85,8 +86,12 @@ impl<'p> Upload<'p> {
         if !is_denied(plain) {
             return Ok(None);
         }
-        let policy = self.ask("GET", &policy_of(&self.path), &[]).await.ok();
-        for demand in Demand::all(policy.as_ref(), self.probe.server.checks_certificate()) {
+        let of_bucket = policy_in(self.ask("GET", &policy_of(&self.path), &[]).await);
+        let of_user = in_time(account::policy(self.probe.server, &self.login)).await;
+        for demand in Demand::all(
+            &[of_bucket, of_user.unwrap_or_default()],
+            self.probe.server.checks_certificate(),
+        ) {
             self.demand = demand;
             let answer = self.put().await?;
             let is_of_kms = s3_code(&answer).is_some_and(|code| code.to_ascii_lowercase().starts_with("kms"));

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 use hyper::Response;
 
-use super::demands::{Demand, is_denied, policy_of};
+use super::account;
+use super::demands::{Demand, is_denied, policy_in, policy_of};
 use crate::base::percent::encoded;
 use crate::clients::http::{Head, Login, field, is_of_s3, refusal_in, s3_code};
 use crate::clients::{ClientError, Rejection, in_time};
@@ -46,11 +47,16 @@ impl<'p> File<'p> {
         if !is_denied(&plain) {
             return Ok(plain);
         }
-        let policy = self
-            .request(&gates[0], None, "GET", &policy_of(subject), "")
-            .await;
+        let mut policies = vec![policy_in(
+            self.request(&gates[0], None, "GET", &policy_of(subject), "")
+                .await,
+        )];
+        if let Some(store) = &self.place.store {
+            let server = store.first().with_place(&self.place.path);
+            policies.extend(in_time(account::policy(&server, &self.login)).await);
+        }
         // The gate may have TLS to the store.
-        for demand in Demand::all(policy.as_ref().ok(), true) {
+        for demand in Demand::all(&policies, true) {
             self.demand = demand;
             let answer = self.put(&gates[0], token, name).await?;
             if answer.status().is_success() {

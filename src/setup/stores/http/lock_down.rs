@@ -181,8 +181,24 @@ fn in_nginx(folders: &[String], gates: &[IpNet], writers: &Writers) -> io::Resul
         )
     };
     let denials = String::from_iter(folders.iter().map(denial));
+    // Apache checks the target of a MOVE or COPY by itself. The field is not decoded, and may begin with a host.
+    let of_target = |folder: &String| {
+        let signs = String::from_iter(folder.bytes().map(|byte| match byte {
+            b'/' => "/+".into(),
+            _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
+            _ => format!(r"(?:\x{byte:02X}|(?i:%{byte:02X}))"),
+        }));
+        format!(
+            r#"
+    if ($fencegate ~ "^{user}(?:MOVE|COPY) (?!{gates})\S+ (?:\w+://[^/]*)?{signs}") {{ return 403; }}"#
+        )
+    };
+    let of_targets = String::from_iter(folders.iter().map(of_target));
+    let set = |place| format!("\n    set $fencegate \"{variable}$request_method $remote_addr {place}/\";");
     Ok(format!(
-        "\n    set $fencegate \"{variable}$request_method $remote_addr $uri/\";{denials}"
+        "{}{denials}{}{of_targets}",
+        set("$uri"),
+        set("$http_destination")
     ))
 }
 

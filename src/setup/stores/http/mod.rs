@@ -1,5 +1,6 @@
 //! WebDAV, S3 and other stores that speak HTTP.
 
+mod account;
 mod claims;
 mod demands;
 mod direct;

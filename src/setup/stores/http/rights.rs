@@ -2,18 +2,16 @@
 //!
 //! The two can differ only if the gate signs as another user. That is a fault if this user is meant to have the job's rights.
 
-use bytes::Bytes;
-use hyper::Response;
 use regex::Regex;
 use serde_json::Value;
 
+use super::account::{self, get};
 use super::file::File;
-use crate::clients::http::{Head, Login, s3_code};
-use crate::clients::{ClientError, connect};
+use crate::clients::ClientError;
+use crate::clients::http::{Login, s3_code};
 use crate::endpoint::Endpoint;
 use crate::setup::outcome::Outcome;
 use crate::setup::place::Place;
-use crate::setup::stores::s3::Product;
 
 /// The gate has taken a write of the scratch file.
 pub(super) async fn compare(place: &Place, server: &Endpoint) -> Result<Outcome, ClientError> {
@@ -59,26 +57,12 @@ async fn lost_right(
         }
         _ => {}
     }
-    if Product::at(&server.with_place(&place.path)).await? != Product::Minio {
-        return Ok(None);
-    }
     // The lock-down denies a direct write, so only the job's policies show whether it would be allowed.
-    let account = get(server, login, "/minio/admin/v3/accountinfo").await?;
-    let account: Value = serde_json::from_slice(account.body()).unwrap_or_default();
+    let policy = account::policy(&server.with_place(&place.path), login).await?;
     let object = format!("arn:aws:s3:::{}/{}", place.path, place.name);
-    let may_write = !account["Policy"].is_object() || may_allow(&account["Policy"], "s3:PutObject", &object);
+    let may_write = !policy.is_object() || may_allow(&policy, "s3:PutObject", &object);
     Ok((!may_write)
         .then_some("the job may write here through the gate, but none of its policies allows that"))
-}
-
-async fn get(server: &Endpoint, login: &Login, target: &str) -> Result<Response<Bytes>, ClientError> {
-    let head = Head {
-        method: "GET",
-        host: &server.short_address(),
-        target,
-        fields: &[],
-    };
-    Ok(login.ask(connect(server).await?, head, b"").await?)
 }
 
 /// A condition, a variable or a missing list counts as fitting.

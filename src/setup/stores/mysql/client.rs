@@ -38,6 +38,10 @@ impl Database for Mysql {
         Product::Mysql
     }
 
+    fn rights_for_proof(&self) -> &'static str {
+        "CONNECTION ADMIN (MySQL: CONNECTION_ADMIN) and PROCESS"
+    }
+
     fn create_table(&self) -> &'static str {
         "CREATE TABLE"
     }

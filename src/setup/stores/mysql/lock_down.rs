@@ -99,6 +99,14 @@ fn copy_grants_again(user: &str, facts: &Facts, grants: &[&str]) -> String {
     );
     let why = "fencegate: a locked account of the job has a password. If the lock-down has left it then run ALTER USER with REQUIRE SUBJECT";
     let stop = stop_if(&is_unclear, &format!("{why} '{SUBJECT}' for it"));
+    let open = format!(
+        "host LIKE '%|%%' ESCAPE '|' AND x509_subject <> '{SUBJECT}' AND ({}) IS NOT TRUE",
+        is_locked(facts)
+    );
+    let stop_if_open = stop_if(
+        &format!("EXISTS (SELECT 1 {})", accounts(user, facts, &open)),
+        "fencegate: the user of the job has an open account with % in its host. Run ALTER USER with ACCOUNT LOCK for it. Then apply this step again",
+    );
     let mark = format!(
         "SET @step = IFNULL(CONCAT('ALTER USER ', @locked, {}), 'DO 0'); {RUN}",
         text(&format!(" REQUIRE SUBJECT '{SUBJECT}'"))
@@ -118,7 +126,7 @@ fn copy_grants_again(user: &str, facts: &Facts, grants: &[&str]) -> String {
     format!(
         "MySQL: the job's account '{user}'@'{}' is only for the gate. An earlier lock-down may have left a locked\n\
          account for its views and routines. This gives that account the job's present grants. Run it as an administrator:\n    \
-         {stop}\n    {warning}\n    {} {mark}{}",
+         {stop}\n    {warning}\n    {} {mark}{}\n    {stop_if_open}",
         facts.gate,
         list_accounts(&stand_ins),
         String::from_iter(statements)

@@ -53,6 +53,10 @@ impl Database for Postgres {
     }
 
     /// Logical replication would stop at a row of a table that the subscriber lacks.
+    fn rights_for_proof(&self) -> &'static str {
+        "pg_read_all_stats and pg_signal_backend"
+    }
+
     fn create_table(&self) -> &'static str {
         "CREATE UNLOGGED TABLE"
     }

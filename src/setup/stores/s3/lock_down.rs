@@ -26,7 +26,8 @@ pub(in crate::setup::stores) async fn of_listener(
     url: &Endpoint,
     request: &Request,
 ) -> io::Result<Step> {
-    let product = Product::at(url).await;
+    let region = listener.upstream["credentials"]["s3"]["region"].as_str();
+    let product = Product::at(url, region.unwrap_or_default()).await;
     if is_by_network(listener) {
         // A new gate's host may not reach the store yet.
         return match (product, request.direction) {
@@ -63,7 +64,7 @@ pub(in crate::setup::stores) async fn migrate(
     draft: &mut Draft,
 ) -> io::Result<()> {
     let may_need = listener.s3.is_object() && listener.referer_file().is_none() && !is_by_network(listener);
-    if may_need && Product::at(url).await?.has_conditions() {
+    if may_need && Product::at(url, "").await?.has_conditions() {
         draft.add_referer_file(listener)?;
     }
     Ok(())

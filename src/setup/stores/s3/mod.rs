@@ -43,7 +43,11 @@ pub(super) async fn add(draft: &mut Draft, buckets: &[Location<'_>]) -> io::Resu
         host::refuse_bucket_in_host(bucket).await?;
         check(bucket).await?;
     }
-    let product = Product::of(first).await?;
+    let region = match &first.login {
+        Login::S3(keys) => &*keys.region,
+        Login::Anonymous | Login::Password { .. } => "",
+    };
+    let product = Product::of(first, region).await?;
     let keys = permanent_keys(draft, first)?;
     // The `Host` that the job must sign, if the name of the local port won't do.
     let host = match keys {

@@ -15,17 +15,14 @@ pub(in crate::setup::stores) enum Product {
 }
 
 impl Product {
-    pub async fn at(url: &Endpoint) -> io::Result<Product> {
-        Product::of(&Location::as_stranger(url).await?).await
+    /// `region` is the one that requests to this store are signed for, or empty.
+    pub async fn at(url: &Endpoint, region: &str) -> io::Result<Product> {
+        Product::of(&Location::as_stranger(url).await?, region).await
     }
 
     /// A proxy may have replaced the field `Server`, so MinIO is also asked for what only it has.
-    pub(super) async fn of(place: &Location<'_>) -> io::Result<Product> {
+    pub(super) async fn of(place: &Location<'_>, region: &str) -> io::Result<Product> {
         if place.server() == "AmazonS3" {
-            let region = match &place.login {
-                Login::S3(keys) if !place.url.server_name().contains(".amazonaws.") => &*keys.region,
-                _ => "",
-            };
             let region = field(&place.anonymous, "x-amz-bucket-region").unwrap_or(region);
             return Ok(Product::Amazon(partition(place.url.server_name(), region)));
         }

@@ -15,7 +15,7 @@ use crate::setup::stores::firewall::Firewall;
 
 /// One account of the job at a server.
 pub(in crate::setup::stores) struct Account<'u> {
-    database: &'static dyn Database,
+    pub(super) database: &'static dyn Database,
     pub user: String,
     /// The gate's host needn't know it.
     pub password: Option<String>,

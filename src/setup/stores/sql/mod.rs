@@ -36,6 +36,9 @@ pub(super) trait Database: Store {
     /// Whose catalogue it has.
     fn product(&self) -> Product;
 
+    /// What a user needs to end the sessions of others, in words.
+    fn rights_for_proof(&self) -> &'static str;
+
     /// The words before the name of a new scratch table.
     fn create_table(&self) -> &'static str;
 

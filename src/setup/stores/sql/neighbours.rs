@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::io;
 
 use super::Account;
-use crate::endpoint::Protocol;
 use crate::setup::draft::existing::{Listener, Rule};
 use crate::setup::draft::{Draft, Yaml, yaml};
 
@@ -118,10 +117,7 @@ fn gate_user(listener: &Listener) -> Option<Yaml> {
 
 fn advice_for_crashes(accounts: &[Account<'_>]) -> String {
     let server = &accounts[0].server;
-    let rights = match server.protocol {
-        Protocol::Postgres => "pg_read_all_stats and pg_signal_backend",
-        _ => "CONNECTION ADMIN (MySQL: CONNECTION_ADMIN) and PROCESS",
-    };
+    let rights = accounts[0].database.rights_for_proof();
     format!(
         "{}: give the gate a user with {rights}, in upstream.username and upstream.password_file of each listener.\n\
          Otherwise one job waits for another's old session after a crash of the gate.",

@@ -245,7 +245,7 @@ fn conversion(cluster: &Cluster, seen: &Seen, leases: &Leases, by: GateId) -> Ve
             state,
             uses_all: true,
             version: String::new(),
-            ..GateValue::new("the instance that was active alone", overlap, settle_after)
+            ..GateValue::new("the gate that was active alone", overlap, settle_after)
         };
         TxnOp::put(keys.of_gate(GATE, GateId(random_number())), json(&owner), None)
     };
@@ -318,7 +318,7 @@ pub(in crate::marks::ledger::etcd) async fn turn_back(
     let (roster, keys) = (gates(cluster).await?, &cluster.keys);
     if let Some(who) = who_runs(&roster) {
         return Err(EnterError::Barred(format!(
-            "instances with store.active: all serve this prefix ({who}); set it here too, or stop them all"
+            "gates with store.active: all serve this prefix ({who}); set it here too, or stop them all"
         )));
     }
     let (marker, overlap) = marker_after(&roster);

@@ -408,7 +408,7 @@ fn is_record_of(pending: &Pending, entry: &KeyValue) -> bool {
     pending.record().is_some_and(|record| record == entry.value())
 }
 
-const NOT_THE_OWNER: &str = "another instance owns the marks, or they have no owner";
+const NOT_THE_OWNER: &str = "another gate owns the marks, or they have no owner";
 /// How often in a row a transaction may be refused before its changes go back to their callers.
 const ROUNDS_MAX: usize = 12;
 const BUSY_MIN: Duration = Duration::from_millis(50);
