@@ -388,7 +388,7 @@ fn a_reader_sees_one_revision_and_owns_nothing() {
     assert_eq!(reader.view().made_in.as_ref(), Some(&reader.view().cluster));
     let refused = adopt(settings(etcd.endpoints()), "why not", "ops").unwrap_err();
     assert!(
-        refused.to_string().contains("an instance owns the prefix"),
+        refused.to_string().contains("a gate owns the prefix"),
         "{refused}"
     );
     assert!(owner.ledger.owned());
