@@ -28,7 +28,7 @@
     <dependency>
       <groupId>io.fencegate</groupId>
       <artifactId>fencegate</artifactId>
-      <version>0.10.0</version>
+      <version>0.11.0</version>
     </dependency>
     <dependency>
       <groupId>org.flywaydb</groupId>
