@@ -4,6 +4,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 pub mod aws_chunked;
+pub(crate) mod body;
 pub mod conversation;
 pub mod delete_objects;
 pub(crate) mod destination;

@@ -1,0 +1,190 @@
+//! Character sets: what a body declares, and which characters its bytes mean.
+//!
+//! The readers work on bytes in which ASCII means ASCII. So only UTF-16 is converted as a whole. In all other
+//! character sets, only the selected names and values are decoded, and the other bytes may be anything.
+
+use std::borrow::Cow;
+
+use super::unreadable::Unreadable;
+
+/// How the bytes above 127 are decoded.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Charset {
+    Utf8,
+    Latin1,
+    Windows1252,
+    /// They aren't: we lack the table, or the declarations disagree.
+    AsciiOnly,
+}
+
+/// What a byte order mark, a `Content-Type` or an XML declaration says.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Label {
+    /// Each byte below 128 is its character of ASCII.
+    AsciiCompatible(Charset),
+    /// As in Shift_JIS, the second byte of a character may look like a quote or a backslash.
+    MultiByte,
+    Utf16,
+}
+
+impl Charset {
+    /// The character set that these labels agree on. A body in UTF-16 is converted before.
+    pub(super) fn of(source: &[u8], labels: &[Option<Label>]) -> Result<Charset, Unreadable> {
+        if labels.contains(&Some(Label::MultiByte)) && !source.is_ascii() {
+            return Err(Unreadable::new(
+                "the gate reads only ASCII in the charset of this body; send UTF-8",
+            ));
+        }
+        let mut given = labels.iter().flatten();
+        let Some(first) = given.next() else {
+            return Ok(Charset::Utf8);
+        };
+        Ok(match first {
+            _ if given.any(|label| label != first) => Charset::AsciiOnly,
+            Label::AsciiCompatible(charset) => *charset,
+            Label::MultiByte => Charset::AsciiOnly,
+            Label::Utf16 => Charset::Utf8,
+        })
+    }
+
+    /// Stores disagree on whether UTF-16 applies to a whole form, to its escapes, or to nothing.
+    pub(super) fn of_form(source: &[u8], labels: &[Option<Label>]) -> Result<Charset, Unreadable> {
+        if labels.contains(&Some(Label::Utf16)) {
+            return Err(Unreadable::new("the gate reads no form in UTF-16; send UTF-8"));
+        }
+        Charset::of(source, labels)
+    }
+
+    /// Decodes a selected value.
+    pub(super) fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, Unreadable> {
+        let decoded = match (self, str::from_utf8(bytes)) {
+            (_, Ok(text)) if self == Charset::Utf8 || text.is_ascii() => Some(Cow::Borrowed(text)),
+            (Charset::Utf8, _) => return Err(Unreadable::about("this text is not UTF-8:", bytes)),
+            // Many stores ignore the label, and read valid UTF-8 as UTF-8.
+            (Charset::AsciiOnly, _) | (_, Ok(_)) => None,
+            (_, Err(_)) => bytes.iter().map(|byte| self.character(*byte)).collect(),
+        };
+        decoded
+            .ok_or_else(|| Unreadable::about("with the declared charset, stores differ on the text", bytes))
+    }
+
+    /// Decodes a name, to compare it with a selector's name. A name that can't be decoded is an error only if the
+    /// selector's name is not ASCII.
+    pub(super) fn decode_name(self, bytes: &[u8], wanted_is_ascii: bool) -> Result<Cow<'_, str>, Unreadable> {
+        if wanted_is_ascii {
+            return Ok(String::from_utf8_lossy(bytes));
+        }
+        self.decode(bytes)
+    }
+
+    /// Under the label ISO-8859-1, some stores read 0x80 to 0x9F as in windows-1252, and others don't.
+    fn character(self, byte: u8) -> Option<char> {
+        match (byte, self) {
+            (0x80..=0x9f, Charset::Windows1252) => {
+                let character = WINDOWS_1252.chars().nth(usize::from(byte - 0x80));
+                character.filter(|character| *character != '?')
+            }
+            (0x80..=0x9f, _) => None,
+            _ => Some(char::from(byte)),
+        }
+    }
+}
+
+impl Label {
+    pub(super) fn named(name: &[u8]) -> Result<Label, Unreadable> {
+        if name.eq_ignore_ascii_case(b"utf-8") {
+            return Ok(Label::AsciiCompatible(Charset::Utf8));
+        }
+        let letters = name.iter().filter(|byte| !b"-_'".contains(byte));
+        let plain: String = letters
+            .map(|byte| char::from(byte.to_ascii_lowercase()))
+            .collect();
+        Ok(match plain.as_str() {
+            "utf8" => Label::AsciiCompatible(Charset::Utf8),
+            "iso88591" | "latin1" => Label::AsciiCompatible(Charset::Latin1),
+            "windows1252" | "cp1252" => Label::AsciiCompatible(Charset::Windows1252),
+            "utf16" | "utf16le" | "utf16be" => Label::Utf16,
+            other if is_single_byte(other) => Label::AsciiCompatible(Charset::AsciiOnly),
+            other if MULTI_BYTE.split(' ').any(|known| known == other) => Label::MultiByte,
+            _ => return Err(Unreadable::about("the gate doesn't read the charset", name)),
+        })
+    }
+
+    pub(super) fn of_mark(content: &[u8]) -> Option<Label> {
+        match content {
+            [0xef, 0xbb, 0xbf, ..] => Some(Label::AsciiCompatible(Charset::Utf8)),
+            [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => Some(Label::Utf16),
+            _ => None,
+        }
+    }
+}
+
+/// The source without its byte order mark.
+pub(super) fn without_mark(source: &[u8]) -> &[u8] {
+    source.strip_prefix("\u{feff}".as_bytes()).unwrap_or(source)
+}
+
+/// Converts JSON or XML in UTF-16 to UTF-8. Returns `None` if the content is not in UTF-16.
+pub(super) fn transcode_utf16(content: &[u8], label: Option<Label>) -> Result<Option<Vec<u8>>, Unreadable> {
+    // Both formats begin with a character of ASCII, so its zero byte shows the byte order.
+    let unit_of = match content {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        [_, 0, ..] if label == Some(Label::Utf16) => u16::from_le_bytes,
+        [0, _, ..] if label == Some(Label::Utf16) => u16::from_be_bytes,
+        [_, 0, ..] | [0, _, ..] => return Err(Unreadable::new(UNDECLARED_UTF16)),
+        _ => return Ok(None),
+    };
+    let (pairs, []) = content.as_chunks() else {
+        return Err(Unreadable::new(
+            "the body ends in the middle of a character of UTF-16",
+        ));
+    };
+    let mut transcoded = Vec::with_capacity(pairs.len());
+    for character in char::decode_utf16(pairs.iter().copied().map(unit_of)) {
+        match character {
+            Ok(character) => transcoded.extend(character.encode_utf8(&mut [0; 4]).as_bytes()),
+            // This byte is not UTF-8, so a lone surrogate is refused only in a selected value.
+            Err(_) => transcoded.push(0xff),
+        }
+    }
+    Ok(Some(transcoded))
+}
+
+/// Whether a store that ignores letter case takes one name for the other. For Go, the long s and the Kelvin sign are
+/// cases of `s` and `k`. For Java, the Turkish letters are cases of `i`.
+pub(super) fn is_same_ignoring_case(name: &str, other: &str) -> bool {
+    name.chars().map(fold_case).eq(other.chars().map(fold_case))
+}
+
+pub(super) fn fold_case(character: char) -> char {
+    if character.is_ascii() {
+        return character.to_ascii_lowercase();
+    }
+    let mut capitals = character.to_uppercase();
+    let capital = capitals
+        .next()
+        .filter(|_| capitals.len() == 0)
+        .unwrap_or(character);
+    capital.to_lowercase().next().unwrap_or(capital)
+}
+
+fn is_single_byte(name: &str) -> bool {
+    let is_numbered = |family: &&str| {
+        let number = name
+            .strip_prefix(family)
+            .and_then(|number| number.parse::<u8>().ok());
+        number.is_some_and(|number| number <= 16)
+    };
+    ["iso8859", "latin", "windows125", "cp125"]
+        .iter()
+        .any(is_numbered)
+        || SINGLE_BYTE.split(' ').any(|known| known == name)
+}
+
+const SINGLE_BYTE: &str = "usascii ascii koi8 koi8r koi8u windows874 tis620";
+const MULTI_BYTE: &str = "shiftjis sjis windows31j cp932 eucjp euckr gb2312 gbk gb18030 big5";
+/// The characters of 0x80 to 0x9F. A `?` stands for a byte that has none.
+const WINDOWS_1252: &str = "€?‚ƒ„…†‡ˆ‰Š‹Œ?Ž??‘’“”•–—˜™š›œ?žŸ";
+const UNDECLARED_UTF16: &str =
+    "the body begins with a zero byte; UTF-16 needs a byte order mark or a charset";

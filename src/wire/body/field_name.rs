@@ -1,0 +1,174 @@
+//! The name of a form's field, and which other spellings a store takes for it.
+//!
+//! Frameworks take a name apart at its brackets. Empty and numeric parts only say that the field is in a list, so
+//! `id[]`, `id[0]` and `[id]` are all `id`.
+
+use super::charset::{fold_case, is_same_ignoring_case};
+
+/// The name in a selector.
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+pub(super) struct FieldName {
+    /// There is at least one. None is empty or numeric, unless the name is [`FieldName::literal`].
+    parts: Vec<String>,
+    /// The positions of the parts that follow a `[]`.
+    after_list: Vec<usize>,
+}
+
+/// How the name of a field in a request relates to a [`FieldName`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Relation {
+    Same,
+    /// It names something inside the field, as `id[x]` does.
+    Inside,
+    /// Only some stores take it for the field.
+    Similar,
+    Other,
+}
+
+impl FieldName {
+    /// # Errors
+    /// The text says what is wrong, and how to write the name.
+    pub(super) fn parse(text: &str) -> Result<FieldName, &'static str> {
+        if text.starts_with(['$', '/']) && text[1..].starts_with(['.', '[', '/']) || text.contains("[*]") {
+            return Err("a form has names and no paths; write id, order[id] or orders[][id]");
+        }
+        if text.matches('[').count() != text.matches(']').count() {
+            return Err("its brackets don't pair; write id, order[id] or orders[][id]");
+        }
+        if all_parts(text).any(|part| !part.is_empty() && is_index(part)) {
+            return Err("a form's selector has no numbers; orders[][id] takes the id of each order");
+        }
+        let parts: Vec<String> = named_parts(text).map(str::to_owned).collect();
+        if parts.is_empty() {
+            return Err("it has no name; write id, order[id] or orders[][id]");
+        }
+        let lists = text
+            .match_indices("[]")
+            .map(|(at, _)| named_parts(&text[..at]).count());
+        let after_list = lists
+            .filter(|position| (1..parts.len()).contains(position))
+            .collect();
+        Ok(FieldName { parts, after_list })
+    }
+
+    /// The name of one part, whatever characters it has.
+    pub(super) fn literal(name: &str) -> FieldName {
+        FieldName {
+            parts: vec![name.to_owned()],
+            after_list: Vec::new(),
+        }
+    }
+
+    pub(super) fn is_ascii(&self) -> bool {
+        self.parts.iter().all(|part| part.is_ascii())
+    }
+
+    /// `name` has no escapes any more.
+    pub(super) fn relation(&self, name: &str) -> Relation {
+        if !self.has_same_initial(name) {
+            return Relation::Other;
+        }
+        let mut parts = named_parts(name);
+        if self.wanted().all(|wanted| parts.next() == Some(wanted)) {
+            return parts.next().map_or(Relation::Same, |_| Relation::Inside);
+        }
+        if self.is_similar_with_dots(name) || self.is_similar_in_php(name) || self.is_similar_with_keys(name)
+        {
+            return Relation::Similar;
+        }
+        Relation::Other
+    }
+
+    /// All spellings have the same first letter. This test is fast, and most names fail it.
+    fn has_same_initial(&self, name: &str) -> bool {
+        let initial = |text: &str| {
+            text.chars()
+                .find(|character| character.is_alphabetic())
+                .map(fold_case)
+        };
+        initial(&self.parts[0]).is_none_or(|wanted| initial(name) == Some(wanted))
+    }
+
+    /// Spring and ASP.NET write `order.id` for `order[id]`, and ASP.NET ignores letter case.
+    fn is_similar_with_dots(&self, name: &str) -> bool {
+        let mut found = dotted_parts(name);
+        let mut wanted = self.wanted().flat_map(dotted_parts);
+        // `id.x` is no spelling of `id`: browsers send it for a button with an image.
+        wanted.all(|wanted| {
+            found
+                .next()
+                .is_some_and(|part| is_same_ignoring_case(part, wanted))
+        }) && found.next().is_none()
+    }
+
+    /// PHP ends a name at a NUL. Before the first pair of brackets, it writes `_` for a dot, a space and a `[`.
+    fn is_similar_in_php(&self, name: &str) -> bool {
+        let name = name
+            .split('\0')
+            .next()
+            .unwrap_or_default()
+            .trim_start_matches(' ');
+        let brackets = name.find('[').filter(|at| name[*at..].contains(']'));
+        let (first, rest) = name.split_at(brackets.unwrap_or(name.len()));
+        let in_php = |character| {
+            if matches!(character, '.' | ' ' | '[') {
+                '_'
+            } else {
+                fold_case(character)
+            }
+        };
+        first.chars().map(in_php).eq(self.parts[0].chars().map(in_php))
+            && begins_with(named_parts(rest), self.wanted().skip(1))
+    }
+
+    /// PHP and Rails go through `orders[a][id]` as through `orders[0][id]`.
+    fn is_similar_with_keys(&self, name: &str) -> bool {
+        let mut found = all_parts(name).filter(|part| !part.is_empty());
+        self.wanted().enumerate().all(|(position, wanted)| {
+            let keys = self.after_list.iter().filter(|after| **after == position).count();
+            found
+                .nth(keys)
+                .is_some_and(|part| is_same_ignoring_case(part, wanted))
+        })
+    }
+
+    fn wanted(&self) -> impl Iterator<Item = &str> {
+        self.parts.iter().map(String::as_str)
+    }
+}
+
+/// The parts between the brackets. After a bracket, a dot separates parts too, as in `orders[0].id`.
+fn all_parts(name: &str) -> impl Iterator<Item = &str> {
+    let pieces = name.trim_start_matches(' ').split_inclusive(['[', ']']);
+    pieces.enumerate().flat_map(|(position, piece)| {
+        let has_dots = position > 0 && !piece.ends_with(']');
+        piece.split(move |character| matches!(character, '[' | ']') || has_dots && character == '.')
+    })
+}
+
+fn named_parts(name: &str) -> impl Iterator<Item = &str> {
+    all_parts(name).filter(|part| !is_index(part))
+}
+
+/// Spring also takes a key in quotes, as in `order['id']`.
+fn dotted_parts(name: &str) -> impl Iterator<Item = &str> {
+    let parts = name
+        .split(['[', ']', '.'])
+        .map(|part| part.trim().trim_matches(['\'', '"']));
+    parts.filter(|part| !is_index(part))
+}
+
+fn is_index(part: &str) -> bool {
+    part.bytes().all(|byte| byte.is_ascii_digit())
+}
+
+fn begins_with<'a>(
+    mut found: impl Iterator<Item = &'a str>,
+    mut wanted: impl Iterator<Item = &'a str>,
+) -> bool {
+    wanted.all(|wanted| {
+        found
+            .next()
+            .is_some_and(|part| is_same_ignoring_case(part, wanted))
+    })
+}

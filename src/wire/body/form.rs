@@ -1,0 +1,88 @@
+//! Reads `application/x-www-form-urlencoded`, in a body or in a query. Any bytes can be split into fields, so a
+//! mistake matters only in a selected field.
+
+use std::borrow::Cow;
+
+use percent_encoding::percent_decode;
+
+use super::charset::{self, Charset};
+use super::tree::{Content, ROOT, Span, Tree};
+use super::unreadable::Unreadable;
+
+pub(super) fn read(source: &[u8], charset: Charset, plus_is_space: bool) -> Result<Tree, Unreadable> {
+    let mut tree = Tree::new(source, charset)?;
+    for pair in split(charset::without_mark(source), b'&') {
+        let (name, value) = split_pair(pair);
+        if !pair.contains(&b';') {
+            let value = Span::locate(value, source);
+            tree.push(
+                Span::locate(name, source),
+                Content::Field { value, plus_is_space },
+            );
+            continue;
+        }
+        // Some stores also split at a semicolon, so the pair has the names of both readings.
+        for name in split(pair, b';').map(|piece| split_pair(piece).0).chain([name]) {
+            tree.push(
+                Span::locate(name, source),
+                Content::FieldBesideSemicolon { plus_is_space },
+            );
+        }
+    }
+    tree.close(ROOT);
+    Ok(tree)
+}
+
+/// Whether the body begins like JSON or XML. `[id]=7` doesn't, because JSON has a `=` only in a string.
+pub(super) fn begins_like_a_document(source: &[u8]) -> bool {
+    match charset::without_mark(source).trim_ascii_start() {
+        [b'{' | b'<', ..] => true,
+        [b'[', rest @ ..] => rest.iter().find(|byte| b"=\"".contains(byte)) != Some(&b'='),
+        _ => false,
+    }
+}
+
+/// Decodes a selected value. Stores keep, drop or refuse an invalid escape, so it is an error.
+pub(super) fn decode(
+    value: &[u8],
+    plus_is_space: bool,
+    charset: Charset,
+) -> Result<Cow<'_, str>, Unreadable> {
+    let has_two_digits =
+        |at: usize| matches!(value.get(at + 1..at + 3), Some(two) if two.iter().all(u8::is_ascii_hexdigit));
+    if !memchr::memchr_iter(b'%', value).all(has_two_digits) {
+        return Err(Unreadable::about("a % lacks its two hex digits in", value));
+    }
+    match unescape(value, plus_is_space) {
+        Cow::Borrowed(bytes) => charset.decode(bytes),
+        Cow::Owned(bytes) => Ok(Cow::Owned(charset.decode(&bytes)?.into_owned())),
+    }
+}
+
+/// An invalid escape stays as it is.
+pub(super) fn unescape(text: &[u8], plus_is_space: bool) -> Cow<'_, [u8]> {
+    if !plus_is_space || !text.contains(&b'+') {
+        return percent_decode(text).into();
+    }
+    let spaced: Vec<u8> = text
+        .iter()
+        .map(|&byte| if byte == b'+' { b' ' } else { byte })
+        .collect();
+    percent_decode(&spaced).collect()
+}
+
+/// The pieces that are not empty.
+fn split(text: &[u8], separator: u8) -> impl Iterator<Item = &[u8]> {
+    let mut start = 0;
+    let ends = memchr::memchr_iter(separator, text).chain([text.len()]);
+    let pieces = ends.map(move |end| &text[std::mem::replace(&mut start, end + 1)..end]);
+    pieces.filter(|piece| !piece.is_empty())
+}
+
+/// Without a `=`, the value is empty.
+fn split_pair(pair: &[u8]) -> (&[u8], &[u8]) {
+    match memchr::memchr(b'=', pair) {
+        Some(at) => (&pair[..at], &pair[at + 1..]),
+        None => (pair, &[]),
+    }
+}

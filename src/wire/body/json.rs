@@ -1,0 +1,241 @@
+//! Reads JSON as in RFC 8259, and JSON Lines.
+//!
+//! This reader checks the whole syntax, but it converts no number and no string. So it loses no digit and no repeated
+//! key, and a huge number or a lone surrogate matters only in a selected value.
+
+use std::borrow::Cow;
+
+use super::charset::{self, Charset};
+use super::tree::{Content, DEPTH_MAX, ROOT, Span, Tree};
+use super::unreadable::Unreadable;
+
+pub(super) fn read(source: &[u8], charset: Charset) -> Result<Tree, Unreadable> {
+    let mut reader = JsonReader {
+        source,
+        at: source.len() - charset::without_mark(source).len(),
+        tree: Tree::new(source, charset)?,
+    };
+    match reader.documents() {
+        Ok(()) => Ok(reader.tree),
+        Err(defect) => Err(defect.explain().at_offset(source, reader.at)),
+    }
+}
+
+/// Resolves the escapes of a string that [`read`] has checked. Returns `None` if it has a lone surrogate.
+pub(super) fn unescape(text: Cow<'_, str>) -> Option<Cow<'_, str>> {
+    if !text.contains('\\') {
+        return Some(text);
+    }
+    serde_json::from_str(&format!("\"{text}\"")).ok().map(Cow::Owned)
+}
+
+struct JsonReader<'s> {
+    source: &'s [u8],
+    /// The next byte. After an error, it is the place of the defect.
+    at: usize,
+    tree: Tree,
+}
+
+#[derive(Clone, Copy)]
+enum Defect {
+    Value,
+    Key,
+    Colon,
+    Separator,
+    Digit,
+    Escape,
+    StringEnd,
+    TrailingText,
+    Depth,
+}
+
+impl JsonReader<'_> {
+    fn documents(&mut self) -> Result<(), Defect> {
+        loop {
+            self.value(Span::default(), 0)?;
+            let end = self.at;
+            if self.skip_space().is_none() {
+                self.tree.close(ROOT);
+                return Ok(());
+            }
+            if !self.source[end..self.at].contains(&b'\n') {
+                return Err(Defect::TrailingText);
+            }
+        }
+    }
+
+    /// `depth` counts the lists and objects around the value. It bounds the recursion.
+    #[inline(always)]
+    fn value(&mut self, name: Span, depth: usize) -> Result<(), Defect> {
+        let content = match self.skip_space() {
+            Some(b'"') => Content::String(self.string()?),
+            Some(b'-' | b'0'..=b'9') => Content::Number(self.number()?),
+            Some(b'{' | b'[') if depth == DEPTH_MAX => return Err(Defect::Depth),
+            Some(b'{') => return self.container(name, Content::Object { end: 0 }, b'}', depth + 1),
+            Some(b'[') => return self.container(name, Content::List { end: 0 }, b']', depth + 1),
+            Some(b't') if self.take_word(b"true") => Content::Bool(true),
+            Some(b'f') if self.take_word(b"false") => Content::Bool(false),
+            Some(b'n') if self.take_word(b"null") => Content::Null,
+            _ => return Err(Defect::Value),
+        };
+        self.tree.push(name, content);
+        Ok(())
+    }
+
+    fn container(&mut self, name: Span, content: Content, closer: u8, depth: usize) -> Result<(), Defect> {
+        let id = self.tree.push(name, content);
+        self.at += 1;
+        let mut has_more = self.skip_space() != Some(closer);
+        while has_more {
+            let key = if closer == b'}' {
+                self.key()?
+            } else {
+                Span::default()
+            };
+            self.value(key, depth)?;
+            has_more = self.take_sign(b',');
+        }
+        if !self.take_sign(closer) {
+            return Err(Defect::Separator);
+        }
+        self.tree.close(id);
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn key(&mut self) -> Result<Span, Defect> {
+        if self.skip_space() != Some(b'"') {
+            return Err(Defect::Key);
+        }
+        let key = self.string()?;
+        if !self.take_sign(b':') {
+            return Err(Defect::Colon);
+        }
+        Ok(key)
+    }
+
+    #[inline(always)]
+    fn string(&mut self) -> Result<Span, Defect> {
+        self.at += 1;
+        let start = self.at;
+        loop {
+            self.at += plain_length(&self.source[self.at..]);
+            match self.peek() {
+                Some(b'"') => break,
+                Some(b'\\') => self.escape()?,
+                _ => return Err(Defect::StringEnd),
+            }
+        }
+        self.at += 1;
+        Ok(Span::new(start..self.at - 1))
+    }
+
+    fn escape(&mut self) -> Result<(), Defect> {
+        self.at += match &self.source[self.at + 1..] {
+            [b'"' | b'\\' | b'/' | b'b' | b'f' | b'n' | b'r' | b't', ..] => 2,
+            [b'u', rest @ ..] if rest.len() >= 4 && rest[..4].iter().all(u8::is_ascii_hexdigit) => 6,
+            _ => return Err(Defect::Escape),
+        };
+        Ok(())
+    }
+
+    #[inline(always)]
+    fn number(&mut self) -> Result<Span, Defect> {
+        let start = self.at;
+        self.take_one_of(b"-");
+        if !self.take_one_of(b"0") {
+            self.digits()?;
+        }
+        if self.take_one_of(b".") {
+            self.digits()?;
+        }
+        if self.take_one_of(b"eE") {
+            self.take_one_of(b"+-");
+            self.digits()?;
+        }
+        Ok(Span::new(start..self.at))
+    }
+
+    fn digits(&mut self) -> Result<(), Defect> {
+        let rest = &self.source[self.at..];
+        let count = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
+        self.at += count;
+        if count == 0 { Err(Defect::Digit) } else { Ok(()) }
+    }
+
+    /// Returns the byte after the white space.
+    #[inline(always)]
+    fn skip_space(&mut self) -> Option<u8> {
+        while let Some(b' ' | b'\t' | b'\r' | b'\n') = self.peek() {
+            self.at += 1;
+        }
+        self.peek()
+    }
+
+    #[inline(always)]
+    fn take_sign(&mut self, sign: u8) -> bool {
+        let is_next = self.skip_space() == Some(sign);
+        if is_next {
+            self.at += 1;
+        }
+        is_next
+    }
+
+    fn take_one_of<const N: usize>(&mut self, bytes: &[u8; N]) -> bool {
+        let is_next = bytes.iter().any(|byte| self.peek() == Some(*byte));
+        if is_next {
+            self.at += 1;
+        }
+        is_next
+    }
+
+    fn take_word<const N: usize>(&mut self, word: &[u8; N]) -> bool {
+        let is_next = self.source[self.at..].first_chunk() == Some(word);
+        if is_next {
+            self.at += N;
+        }
+        is_next
+    }
+
+    fn peek(&self) -> Option<u8> {
+        self.source.get(self.at).copied()
+    }
+}
+
+/// The number of bytes before the first quote, backslash or control character. It tests eight bytes at once.
+#[inline(always)]
+fn plain_length(text: &[u8]) -> usize {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    // Sets the top bit of the first byte that is below the limit, and of no byte before it.
+    let below = |word: u64, limit: u8| word.wrapping_sub(ONES * u64::from(limit)) & !word & (ONES << 7);
+    let equal = |word: u64, byte: u8| below(word ^ (ONES * u64::from(byte)), 1);
+    let (words, tail) = text.as_chunks();
+    for (index, word) in words.iter().enumerate() {
+        let word = u64::from_le_bytes(*word);
+        let found = equal(word, b'"') | equal(word, b'\\') | below(word, b' ');
+        if found != 0 {
+            return 8 * index + found.trailing_zeros() as usize / 8;
+        }
+    }
+    let is_plain = |byte: &&u8| !matches!(byte, b'"' | b'\\' | ..b' ');
+    8 * words.len() + tail.iter().take_while(is_plain).count()
+}
+
+impl Defect {
+    fn explain(self) -> Unreadable {
+        let cause = match self {
+            Defect::Value => "a value is expected",
+            Defect::Key => "a key in double quotes is expected",
+            Defect::Colon => "a colon is expected",
+            Defect::Separator => "a comma or the closing bracket is expected",
+            Defect::Digit => "a digit is expected",
+            Defect::Escape => "a string has an invalid escape",
+            Defect::StringEnd => "a string has a control character or no end",
+            Defect::TrailingText => "more text follows the document on its line",
+            Defect::Depth => {
+                return Unreadable::new(format_args!("the JSON is nested deeper than {DEPTH_MAX} levels"));
+            }
+        };
+        Unreadable::new(format_args!("the body is not JSON: {cause}"))
+    }
+}

@@ -1,0 +1,209 @@
+//! Finds values in the body of a request: in JSON, in XML, and in both encodings of a form.
+//!
+//! The aim is to give every value that an ordinary framework could take for a field, or to refuse. The other fields
+//! may hold anything that their format allows.
+//!
+//! Each format's reader makes a [`Tree`], at most once for each body. [`evaluate`] runs the steps of a [`Selector`]
+//! on that tree, and decodes only the names and values that it needs. This folder imports nothing from the crate, so
+//! that the fuzzer and the benchmarks can compile it too.
+
+mod charset;
+mod coding;
+mod evaluate;
+mod field_name;
+mod form;
+mod headers;
+mod json;
+mod multipart;
+mod selector;
+#[cfg(test)]
+mod tests;
+mod tree;
+mod unreadable;
+mod xml;
+
+use std::cell::OnceCell;
+
+use httparse::Header;
+
+use self::charset::{Charset, Label};
+use self::evaluate::Evaluator;
+#[allow(unused_imports, reason = "only messages and tests name the limits")]
+pub(crate) use self::evaluate::{VALUES_MAX, Value};
+use self::field_name::FieldName;
+use self::headers::{ContentType, MediaKind};
+use self::selector::Step;
+pub(crate) use self::selector::{Format, InvalidSelector, Selector};
+#[allow(unused_imports, reason = "only messages and tests name the limits")]
+pub(crate) use self::tree::DEPTH_MAX;
+use self::tree::Tree;
+pub(crate) use self::unreadable::Unreadable;
+
+/// The body of a request. It is decoded and parsed when that is first needed.
+#[derive(Debug)]
+pub(crate) struct Body<'a> {
+    bytes: &'a [u8],
+    fields: &'a [Header<'a>],
+    bytes_max: usize,
+    /// `None` if the body isn't compressed.
+    inflated: OnceCell<Result<Option<Vec<u8>>, Unreadable>>,
+    /// One for each [`Format`].
+    readings: [OnceCell<Result<Reading, Unreadable>>; 3],
+}
+
+/// What one format has made of a body.
+#[derive(Debug)]
+struct Reading {
+    tree: Tree,
+    /// A body in UTF-16 as UTF-8. The tree then points into these bytes.
+    transcoded: Option<Vec<u8>>,
+    media_kind: MediaKind,
+}
+
+impl<'a> Body<'a> {
+    /// `fields` are the header fields of the request. `bytes_max` bounds the size after gzip.
+    pub(crate) fn new(bytes: &'a [u8], fields: &'a [Header<'a>], bytes_max: usize) -> Body<'a> {
+        Body {
+            bytes,
+            fields,
+            bytes_max,
+            inflated: OnceCell::new(),
+            readings: Default::default(),
+        }
+    }
+
+    /// Whether this format reads the body. Each format reads an empty body, which has no values.
+    pub(crate) fn read_as(&self, format: Format) -> Result<(), Unreadable> {
+        let content = self.content().map_err(Unreadable::clone)?;
+        if content.is_empty() {
+            return Ok(());
+        }
+        let reading = self.reading(format, content).map_err(Unreadable::clone)?;
+        if format == Format::Form && reading.is_mislabelled_document(content) {
+            return Err(Unreadable::new(
+                "the body begins like JSON or XML, so it is not a form",
+            ));
+        }
+        Ok(())
+    }
+
+    /// The selected values, in the order of the body. There are none if the selector's format doesn't read the body.
+    ///
+    /// # Errors
+    /// Stores could find different values, or there are more than [`VALUES_MAX`].
+    pub(crate) fn select(&self, selector: &Selector) -> Result<Vec<Value<'_>>, Unreadable> {
+        let Ok(content @ [_, ..]) = self.content() else {
+            return Ok(Vec::new());
+        };
+        let Ok(reading) = self.reading(selector.format(), content) else {
+            return Ok(Vec::new());
+        };
+        let values = reading.evaluator(content).select(selector.steps());
+        let values = values.map_err(|error| error.at_selector(selector.as_str()))?;
+        let is_also_a_form = match selector.format() {
+            Format::Form => !values.is_empty() && reading.is_mislabelled_document(content),
+            Format::Json | Format::Xml => reading.media_kind.is_form() && self.has_as_form(selector, content),
+        };
+        if is_also_a_form {
+            return Err(Unreadable::new(ALSO_A_FORM).at_selector(selector.as_str()));
+        }
+        Ok(values)
+    }
+
+    /// Whether a store that trusts the label finds a field with the selector's first or last name.
+    fn has_as_form(&self, selector: &Selector, content: &[u8]) -> bool {
+        let Ok(form) = self.reading(Format::Form, content) else {
+            // A store may take the parts of a multipart form that we refuse.
+            return multipart::may_have_parts(content);
+        };
+        let names = || selector.steps().iter().filter_map(Step::name);
+        [names().next(), names().next_back()]
+            .into_iter()
+            .flatten()
+            .any(|name| {
+                let values = form
+                    .evaluator(content)
+                    .select(&[Step::Field(FieldName::literal(name))]);
+                !values.is_ok_and(|values| values.is_empty())
+            })
+    }
+
+    /// The bytes without their `Content-Encoding`.
+    fn content(&self) -> Result<&[u8], &Unreadable> {
+        let inflate = || coding::inflate(self.bytes, self.fields, self.bytes_max);
+        let inflated = self.inflated.get_or_init(inflate).as_ref()?;
+        Ok(inflated.as_deref().unwrap_or(self.bytes))
+    }
+
+    fn reading(&self, format: Format, content: &[u8]) -> Result<&Reading, &Unreadable> {
+        let read = || Reading::new(format, content, self.fields);
+        self.readings[format as usize].get_or_init(read).as_ref()
+    }
+}
+
+impl Selector {
+    /// The values of a form's selector in the query of a URL.
+    pub(crate) fn in_query<'q>(
+        &self,
+        query: &'q str,
+        plus_is_space: bool,
+    ) -> Result<Vec<Value<'q>>, Unreadable> {
+        let tree = form::read(query.as_bytes(), Charset::Utf8, plus_is_space)?;
+        let values = Evaluator::new(&tree, query.as_bytes()).select(self.steps());
+        values.map_err(|error| error.at_selector(self.as_str()))
+    }
+}
+
+impl Reading {
+    fn new(format: Format, content: &[u8], fields: &[Header<'_>]) -> Result<Reading, Unreadable> {
+        let content_type = ContentType::of(fields)?;
+        let label = content_type.charset()?.map(Label::named).transpose()?;
+        let transcoded = match format {
+            Format::Json | Format::Xml => charset::transcode_utf16(content, label)?,
+            Format::Form => None,
+        };
+        let source = transcoded.as_deref().unwrap_or(content);
+        let mark = transcoded
+            .as_ref()
+            .map(|_| Label::Utf16)
+            .or(Label::of_mark(content));
+        let tree = match format {
+            Format::Json => json::read(source, Charset::of(source, &[mark, label])?)?,
+            Format::Xml => xml::read(source, Charset::of(source, &[mark, label, xml::label(source)?])?)?,
+            Format::Form => read_form(source, &content_type, [mark, label])?,
+        };
+        Ok(Reading {
+            tree,
+            transcoded,
+            media_kind: content_type.kind(),
+        })
+    }
+
+    fn evaluator<'b>(&'b self, content: &'b [u8]) -> Evaluator<'b, 'b> {
+        Evaluator::new(&self.tree, self.transcoded.as_deref().unwrap_or(content))
+    }
+
+    /// Many clients label each body as a form, also JSON and XML.
+    fn is_mislabelled_document(&self, content: &[u8]) -> bool {
+        self.media_kind == MediaKind::UrlEncoded && form::begins_like_a_document(content)
+    }
+}
+
+fn read_form(
+    source: &[u8],
+    content_type: &ContentType<'_>,
+    labels: [Option<Label>; 2],
+) -> Result<Tree, Unreadable> {
+    let charset = || Charset::of_form(source, &labels);
+    match content_type.kind() {
+        MediaKind::UrlEncoded => form::read(source, charset()?, true),
+        MediaKind::Multipart => multipart::read(source, content_type.boundary()?, charset()?),
+        MediaKind::Other => Err(Unreadable::about(
+            "the body is not labelled as a form, but as",
+            content_type.media_type(),
+        )),
+    }
+}
+
+const ALSO_A_FORM: &str = "the body is JSON or XML, but a store that reads it as a form finds this field too; \
+                           send the right Content-Type";

@@ -1,0 +1,139 @@
+//! Reads `multipart/form-data`.
+//!
+//! The parsers of stores differ on almost each mistake in the framing and in the name of a part. So these must be plain
+//! in all parts. The content of a part that nobody selects may be anything.
+
+use memchr::memmem;
+
+use super::charset::{Charset, Label};
+use super::headers::{self, ContentType};
+use super::tree::{Content, ROOT, Span, Tree};
+use super::unreadable::Unreadable;
+
+pub(super) fn read(source: &[u8], boundary: &[u8], charset: Charset) -> Result<Tree, Unreadable> {
+    let mut tree = Tree::new(source, charset)?;
+    let delimiter = [b"--", boundary].concat();
+    let mut place = Place::Preamble;
+    for at in memmem::find_iter(source, &delimiter) {
+        let Some(next) = place_after(source, at, at + delimiter.len())? else {
+            continue;
+        };
+        match place {
+            Place::Preamble => {}
+            Place::Part { start } => {
+                let part = source[start..at].strip_suffix(b"\r\n").unwrap_or_default();
+                add_part(&mut tree, part, source).map_err(|cause| invalid(cause, start))?;
+            }
+            Place::Epilogue => return Err(invalid("a boundary follows the closing one", at)),
+        }
+        place = next;
+    }
+    if place != Place::Epilogue {
+        return Err(invalid("the closing boundary is missing", source.len()));
+    }
+    tree.close(ROOT);
+    Ok(tree)
+}
+
+/// False if no parser can find a field in this body.
+pub(super) fn may_have_parts(source: &[u8]) -> bool {
+    headers::count_ignoring_case(source, DISPOSITION) > 0
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    Preamble,
+    Part { start: usize },
+    Epilogue,
+}
+
+/// What begins after the delimiter in `source[start..end]`. Returns `None` if every parser takes it for content.
+fn place_after(source: &[u8], start: usize, end: usize) -> Result<Option<Place>, Unreadable> {
+    let before = &source[..start];
+    let begins_line = before.is_empty() || before.ends_with(b"\r\n");
+    match &source[end..] {
+        [b'\r', b'\n', ..] if begins_line => Ok(Some(Place::Part { start: end + 2 })),
+        [b'-', b'-'] | [b'-', b'-', b'\r' | b'\n', ..] if begins_line => Ok(Some(Place::Epilogue)),
+        // Rack also takes a delimiter in the middle of a line, and PHP one that is followed by other text.
+        [b'\r' | b'\n', ..] | [b'-', b'-', ..] => Err(invalid(LOOSE_BOUNDARY, start)),
+        _ if before.is_empty() || before.ends_with(b"\n") => Err(invalid(LOOSE_BOUNDARY, start)),
+        _ => Ok(None),
+    }
+}
+
+fn add_part(tree: &mut Tree, part: &[u8], source: &[u8]) -> Result<(), &'static str> {
+    let head_end =
+        memmem::find(part, b"\r\n\r\n").ok_or("a part has no empty line after its header fields")?;
+    let (head, value) = part.split_at(head_end + 4);
+    let mut slots = [httparse::EMPTY_HEADER; PART_FIELDS_MAX];
+    let fields = part_fields(head, &mut slots).ok_or("a part has invalid or too many header fields")?;
+    // Rack also finds this word inside another field.
+    if headers::count_ignoring_case(head, DISPOSITION) != 1 {
+        return Err("a part needs exactly one Content-Disposition");
+    }
+    let disposition = headers::single(fields, "Content-Disposition").unwrap_or_default();
+    let name = part_name(disposition).ok_or("a part needs exactly one plain name, and no name*")?;
+    let is_file = headers::parameters(disposition).any(|found| found.is("filename") || found.is("filename*"));
+    let content = match value_charset(fields, value, tree.charset) {
+        _ if is_file => Content::File,
+        Some(charset) => Content::Part {
+            value: Span::locate(value, source),
+            charset,
+        },
+        None => Content::EncodedPart,
+    };
+    tree.push(Span::locate(name, source), content);
+    Ok(())
+}
+
+/// httparse refuses folded lines, but it takes a bare LF.
+fn part_fields<'h, 'b>(
+    head: &'b [u8],
+    slots: &'h mut [httparse::Header<'b>],
+) -> Option<&'h [httparse::Header<'b>]> {
+    let has_plain_lines = memchr::memchr_iter(b'\n', head).all(|at| head[..at].ends_with(b"\r"));
+    match httparse::parse_headers(head, slots) {
+        Ok(httparse::Status::Complete((length, fields))) if has_plain_lines && length == head.len() => {
+            Some(fields)
+        }
+        _ => None,
+    }
+}
+
+fn part_name(disposition: &[u8]) -> Option<&[u8]> {
+    // Rack also finds a name inside the quotes of another parameter.
+    let pieces = disposition.split(|byte| *byte == b';');
+    let keys = pieces.map(|piece| headers::split_before(piece, b"=*").0.trim_ascii());
+    if keys.filter(|key| key.eq_ignore_ascii_case(b"name")).count() != 1 {
+        return None;
+    }
+    let name = headers::parameters(disposition).find(|parameter| parameter.is("name"))?;
+    let is_plain = headers::parameters(disposition).all(|parameter| parameter.has_clear_end);
+    is_plain.then_some(name.value)
+}
+
+/// Returns `None` if only some stores take the bytes of the part for its text.
+fn value_charset(fields: &[httparse::Header<'_>], value: &[u8], of_form: Charset) -> Option<Charset> {
+    let encoding = headers::single(fields, "Content-Transfer-Encoding").ok()?;
+    let is_plain = |plain: &&str| encoding.eq_ignore_ascii_case(plain.as_bytes());
+    let content_type = ContentType::of(fields).ok()?;
+    let has_parts = headers::count_ignoring_case(content_type.media_type(), "multipart/") > 0;
+    if has_parts || !["", "7bit", "8bit", "binary"].iter().any(is_plain) {
+        return None;
+    }
+    let Some(name) = content_type.charset().ok()? else {
+        return Some(of_form);
+    };
+    let label_of_form = (of_form != Charset::Utf8).then_some(Label::AsciiCompatible(of_form));
+    Charset::of_form(value, &[Some(Label::named(name).ok()?), label_of_form]).ok()
+}
+
+fn invalid(cause: &str, offset: usize) -> Unreadable {
+    Unreadable::new(format_args!(
+        "the multipart form is invalid: {cause}, at byte {offset}"
+    ))
+}
+
+const PART_FIELDS_MAX: usize = 16;
+const DISPOSITION: &str = "content-disposition:";
+const LOOSE_BOUNDARY: &str = "a boundary is not alone on a line between two CRLF";
