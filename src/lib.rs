@@ -66,6 +66,7 @@
 //!    wire/                     pure: how the protocols are read and written
 //!    net/                      sockets, TLS and pipes behind one type; the files of TLS
 //!  0 base/                     tokens, reasons, the clock, and atomics that a model checker can replace
+//!    wire/body/                pure: finds the values in a body of JSON, XML or a form
 //!    mistakes.rs               deliberate mistakes for `.ci/chaos`. No normal build has them
 //! ```
 //!

@@ -41,6 +41,26 @@ pub(crate) struct Report {
     /// The gate's user for S3 [has a copy of the job's rights](is_copied_user). Gates before version 0.9 don't say it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) has_copied_user: bool,
+    /// Gates before version 0.11 don't say it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) writing_reads: Vec<WritingRead>,
+}
+
+/// Requests over HTTP that the rules may take for writes, although their method usually reads.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct WritingRead {
+    pub(crate) method: String,
+    /// Not encoded.
+    pub(crate) path_start: String,
+}
+
+impl WritingRead {
+    /// The rule may ignore letter case. A path that can't be decoded counts too.
+    pub(crate) fn includes(&self, method: &str, encoded_path: &str) -> bool {
+        let start = self.path_start.to_lowercase();
+        let begins_so = |path: Vec<u8>| String::from_utf8_lossy(&path).to_lowercase().starts_with(&start);
+        self.method == method && percent::decoded(encoded_path).is_none_or(begins_so)
+    }
 }
 
 /// What a rule with `scope: transaction` wants from each transaction.

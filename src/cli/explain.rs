@@ -8,7 +8,7 @@ use super::failed::{Failed, print};
 use crate::base::percent;
 use crate::config;
 use crate::gate::{Asked, Config, Lines, Protocol, Settings};
-use crate::protocols::http::Http;
+use crate::protocols::http::{self, Http};
 
 /// The arguments of `fencegate explain`.
 #[derive(clap::Args)]
@@ -34,6 +34,9 @@ pub(super) struct Arguments {
     /// A header field of the request.
     #[arg(short = 'H', long = "header", value_name = "NAME: VALUE")]
     headers: Vec<String>,
+    /// The body of the request, or @FILE for the bytes of a file.
+    #[arg(short = 'd', long, value_name = "TEXT", allow_hyphen_values = true)]
+    body: Option<String>,
     /// The client's address, for rules with `allow`.
     #[arg(long, value_name = "IP", default_value = "127.0.0.1")]
     from: IpAddr,
@@ -61,9 +64,29 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     };
     let wrong = |message| Failed::wrong(format!("fencegate: {message}"));
     let chosen = choose(&config, arguments).map_err(wrong)?;
-    let mut lines = Lines(chosen.settings.explain(&chosen.listener, &asked).map_err(wrong)?);
+    let explained = match &arguments.body {
+        Some(body) => explain_with_body(chosen, &asked, body),
+        None => chosen.settings.explain(&chosen.listener, &asked),
+    };
+    let mut lines = Lines(explained.map_err(wrong)?);
     lines.add_all_locks(&config.locks, |resource| chosen.settings.lock_of(resource));
     print(&lines.0)
+}
+
+fn explain_with_body(
+    chosen: &config::Configured<Box<dyn Settings>>,
+    asked: &Asked,
+    body: &str,
+) -> Result<String, String> {
+    let settings = chosen.settings.as_any().downcast_ref::<http::Settings>();
+    let settings = settings.ok_or("--body is only for a listener that speaks HTTP")?;
+    let bytes = match body.strip_prefix('@') {
+        Some(path) => {
+            std::fs::read(path).map_err(|error| format!("--body: {path} can't be read: {error}"))?
+        }
+        None => body.into(),
+    };
+    http::explain(&chosen.listener, settings, asked, Some(&bytes))
 }
 
 /// The listener that `--listener` names, or that is at the URL's address. Otherwise the first HTTP listener,

@@ -13,6 +13,14 @@ pub(crate) struct AddedSettings {
     pub(crate) has_open_reads: bool,
     /// `max_pipeline_bytes`.
     pub(crate) max_pipeline_bytes: usize,
+    /// `max_buffered_body_bytes`.
+    pub(crate) max_buffered_body_bytes: usize,
+    /// `limits.max_body_bytes` of an HTTP listener.
+    pub(crate) max_body_bytes: usize,
+    /// Whether its `encoded_slashes` is `keep`.
+    pub(crate) keeps_slashes: bool,
+    /// Whether its `method_override` is `allow`.
+    pub(crate) allows_override: bool,
     /// `upstream.proof_covers` of a MySQL listener.
     pub(crate) proof_covers: Vec<String>,
 }

@@ -127,6 +127,7 @@ pub trait Section: Sized {
 ///         idle_timeout: Positive = "60s",           with a default
 ///         /// What the key means.
 ///         url: HttpUrl => "http://127.0.0.1:9000",  without one; the text is an example
+///         +AddedKeys,                               keys without a field here; their `add_to` gets the reader
 ///     }
 /// }
 /// ```
@@ -172,6 +173,7 @@ macro_rules! section {
             $key:ident: $kind:ty $(= $default:literal)? $(=> $example:literal)?,
         )+
         $(..$last:ident: $of_last:ty,)*
+        $(+$added:ty,)*
     }) => {
         $(#[doc = $about])+
         #[derive(Clone, Debug)]
@@ -206,6 +208,7 @@ macro_rules! section {
                         None$(.or(Some($example)))?,
                     )),+],
                     $(<$of_last as $crate::config::Section>::keys(),)*
+                    $(<$added as $crate::config::Section>::keys(),)*
                 ]
                 .concat()
             }
@@ -218,6 +221,7 @@ macro_rules! section {
                 $(let $first = <$of_first as $crate::config::Section>::read_keys(reader, map);)*
                 $(let $key = reader.key::<$kind>(map, stringify!($key), None$(.or(Some($default)))?);)+
                 $(let $last = <$of_last as $crate::config::Section>::read_keys(reader, map);)*
+                $(<$added as $crate::config::Section>::read_keys(reader, map)?.add_to(reader);)*
                 Some($name {
                     places: map.places.clone(),
                     $($first: $first?,)*

@@ -82,6 +82,25 @@ impl<K: Kind> Kind for List<K> {
     }
 }
 
+/// A list that may be empty.
+#[derive(Debug)]
+pub struct MaybeEmpty<K>(K);
+
+impl<K: Kind> Kind for MaybeEmpty<K> {
+    type Value = Vec<K::Value>;
+
+    fn shape() -> Shape {
+        List::<K>::shape()
+    }
+
+    fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
+        match &item.node.value {
+            Value::List(nodes) if nodes.is_empty() => Some(Vec::new()),
+            _ => List::<K>::read(reader, item),
+        }
+    }
+}
+
 /// One value, or a list that may be empty.
 #[derive(Debug)]
 pub struct AnyNumber<K>(K);
@@ -150,7 +169,10 @@ impl<K: Scalar, V: Kind> Kind for Pairs<K, V> {
         let mut pairs = Vec::new();
         for entry in entries.iter() {
             let path = format!("{}.{}", item.path, entry.key);
-            let item = Item::new(&entry.node, entry.at, path.clone()).as_what("one value");
+            let mut item = Item::new(&entry.node, entry.at, path.clone());
+            if !matches!(V::shape(), Shape::Section(..)) {
+                item = item.as_what("one value");
+            }
             let value = V::read(reader, &item);
             let at = entry.at;
             match K::parse(&entry.key) {

@@ -50,6 +50,9 @@ section! {
         lock: Text => "locks/{share}",
         /// The resources that these locks guard, as the rules name them.
         resource: Text => "share/{share}",
+        /// A write to these resources must name its lock, as `fencegate hold` does. Otherwise a write that names no
+        /// lock is judged by its token alone.
+        required: Flag = "false",
         /// Raises the mark as soon as a holder has lost its lock, before the next holder has written. This
         /// needs a url.
         watch: Flag = "true",
@@ -124,7 +127,8 @@ pub(super) fn check(reader: &mut Reader, all: &[LockKeys], fences: &[&Fenced]) -
 impl LockKeys {
     fn names(&self) -> Result<LockNames, String> {
         let plain = self.url.as_ref().map(|url| url.plain_name(&self.lock));
-        let names = LockNames::parse(&self.resource, plain.unwrap_or(&self.lock))?;
+        let mut names = LockNames::parse(&self.resource, plain.unwrap_or(&self.lock))?;
+        names.is_required = self.required;
         self.url
             .iter()
             .try_for_each(|url| url.check_lease_names(&self.lock))

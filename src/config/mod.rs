@@ -103,7 +103,10 @@ pub(crate) use self::version::Behaviour;
 
 use self::added::AddedSettings;
 use self::hint::Protocols;
+pub(crate) use self::kinds::MaybeEmpty;
 use self::process::ProcessKeys;
+pub(crate) use self::shape::ANY_NAME;
+pub(crate) use self::values::BodySize;
 use crate::base::encoding::Encoding;
 use crate::decide::rules::Fenced;
 
@@ -283,6 +286,9 @@ fn read_root<S>(
     reader.guards = locks::guards(entries.unwrap_or_default());
     reader.behaviour = keys.as_ref().map(|keys| keys.version).unwrap_or_default();
     reader.added.max_pipeline_bytes = keys.as_ref().map_or(0, |keys| keys.max_pipeline_bytes);
+    reader.added.max_buffered_body_bytes = keys
+        .as_ref()
+        .map_or(usize::MAX, |keys| keys.max_buffered_body_bytes);
     let listeners = listener::read(reader, &map, protocols, admin);
     let (keys, listeners) = (keys?, listeners?);
     unasked::check(reader, &listeners);

@@ -60,6 +60,9 @@ section! {
         /// before they read a reply, and fencegate keeps the commands that it can't send yet. Past this limit, the
         /// connection that holds most of this memory gets errors for these commands, and ends. From 1MiB to 1024GiB.
         max_pipeline_bytes: MemorySize = "512MiB",
+        /// The memory for the HTTP bodies that rules read, for all requests together. A body counts until its request
+        /// is answered. Past this limit, the oldest unfinished body gets overloaded. From 1MiB to 1024GiB.
+        max_buffered_body_bytes: MemorySize = "256MiB",
         /// Which lock guards which resource. A token that names its lock only counts for that lock's resources.
         /// With a url, fencegate also watches and asks the lock service.
         locks: Optional<List<LockKeys>>,

@@ -12,7 +12,7 @@ use serde_json::{Map, Value as Json, json};
 pub use self::reference::reference;
 use super::listener::{ProtocolEntry, keys_of};
 use super::root_keys;
-use super::shape::{Form, Key, Shape, below};
+use super::shape::{ANY_NAME, Form, Key, Shape, below};
 use super::values::synonyms;
 
 // ---- the schema
@@ -34,6 +34,9 @@ pub fn json_schema<S>(protocols: &[&ProtocolEntry<S>]) -> String {
 }
 
 fn section(keys: &[Key]) -> Json {
+    if let [key @ Key { name: ANY_NAME, .. }] = keys {
+        return json!({ "type": "object", "additionalProperties": described(key), "minProperties": 1 });
+    }
     let properties: Map<String, Json> = keys.iter().map(|key| (key.name.into(), described(key))).collect();
     let required = keys.iter().filter(|key| key.required);
     json!({
@@ -47,6 +50,10 @@ fn section(keys: &[Key]) -> Json {
 fn described(key: &Key) -> Json {
     let mut value = shape(&key.shape);
     value["description"] = key.text.clone().into();
+    // The released `Shape` can't say that a list may be empty.
+    if key.name == "safe_methods" {
+        value["minItems"] = 0.into();
+    }
     if let (Some(default), None) = (key.default, below(&key.shape)) {
         value["default"] = match key.shape {
             Shape::Scalar(_, _, form) => form.show(default),

@@ -318,6 +318,7 @@ pub(super) fn refuse_keys_of_fences(reader: &mut Reader, places: &Places, action
         "resource",
         "token",
         "fences",
+        "captures",
         "missing",
         "reads",
         "drain_timeout",

@@ -40,6 +40,9 @@ pub enum Shape {
     Listeners,
 }
 
+/// The only key of a [`Shape::Section`] that stands for a map of sections under the user's own names.
+pub(crate) const ANY_NAME: &str = "NAME";
+
 /// All that is known of a key, except how it is read.
 #[derive(Clone, Debug)]
 pub struct Key {

@@ -52,6 +52,8 @@ scalars! {
     HeadSize(usize): "a size", "sizes", Form::Number(1 << 10, 1 << 20, units::SIZE), head_size => clean_size;
     /// The size of a budget of memory.
     MemorySize(usize): "a size", "sizes", Form::Number(1 << 20, 1 << 40, units::SIZE), memory_size => clean_memory_size;
+    /// The size of a body.
+    BodySize(usize): "a size", "sizes", Form::Number(1, 1 << 30, units::SIZE), body_size => clean_body_size;
     /// A whole number from 1 to 1000000.
     Count(usize): "a number", "numbers", Form::Number(1, 1_000_000, "[0-9]+"), count;
     /// `true` or `false`.
@@ -122,6 +124,11 @@ fn clean_memory_size(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result
     memory_size(text)
 }
 
+fn clean_body_size(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<usize, String> {
+    reader.respell(item, units::size(text)?.1);
+    body_size(text)
+}
+
 /// An address with an IP is shown as it is written.
 fn clean_bind(reader: &mut Reader, item: &Item<'_>, text: &str) -> Result<SocketAddr, String> {
     text.parse().or_else(|_| clean::<Bind>(reader, item, text))
@@ -162,6 +169,15 @@ fn memory_size(text: &str) -> Result<usize, String> {
     match units::size(text)?.0 {
         bytes if (1 << 20..=1 << 40).contains(&bytes) => Ok(bytes),
         _ => Err(format!("{text:?} is out of bounds; write 1MiB to 1024GiB")),
+    }
+}
+
+fn body_size(text: &str) -> Result<usize, String> {
+    match units::size(text)?.0 {
+        bytes if (1..=1 << 30).contains(&bytes) => Ok(bytes),
+        _ => Err(format!(
+            "{text:?} is out of bounds; a body may have 1 byte to 1GiB"
+        )),
     }
 }
 

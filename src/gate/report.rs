@@ -56,18 +56,21 @@ impl<P: Protocol> Gate<P> {
             passes_without_token: rules
                 .terms()
                 .nth(claim.rule)
-                .is_none_or(|rule| rule.may_pass_without_token()),
+                .is_none_or(|rule| rule.may_pass_without_token())
+                && !rules.former().guards.is_required_for(claim.resource),
+        };
+        let guards = &rules.former().guards;
+        // A question has no token, and names no lock.
+        let is_of_question = |fault| match fault {
+            Fault::WrongLock => guards.requires_names(),
+            other => matches!(other, Fault::Missing | Fault::Malformed(_)),
         };
         let refusal = match claims.verdict() {
-            Verdict::Refuse(objection)
-                if !matches!(objection.fault, Fault::Missing | Fault::Malformed(_)) =>
-            {
-                Some(format!(
-                    "{}: {}",
-                    objection.reason().as_str(),
-                    claims.detail(objection)
-                ))
-            }
+            Verdict::Refuse(objection) if !is_of_question(objection.fault) => Some(format!(
+                "{}: {}",
+                objection.reason().as_str(),
+                claims.detail(objection)
+            )),
             _ => None,
         };
         let miss = claims.rule().is_none().then(miss).unwrap_or_default();
@@ -95,6 +98,7 @@ impl<P: Protocol> Gate<P> {
             servers: servers.filter_map(id).collect(),
             knows_s3: false,
             has_copied_user: false,
+            writing_reads: Vec::new(),
             cuts_uploads: false,
             proof: None,
             logins: self.login_kinds(),

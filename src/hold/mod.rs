@@ -63,6 +63,7 @@ use crate::decide::rules::is_field_name;
 use crate::endpoint::Endpoint;
 use crate::locks::Lease;
 use crate::net::task;
+use crate::report::WritingRead;
 
 /// What the user asks for. `cli/hold.rs` describes each option.
 pub(crate) struct Options {
@@ -133,6 +134,8 @@ struct Plan<'a> {
     direct: Option<Direct>,
     catcher: Option<Catcher>,
     claims: Vec<Claim>,
+    /// What the gates have said before the job, each entry with the index of its way.
+    writing_reads: Vec<(usize, WritingRead)>,
 }
 
 /// Runs a command under a lock.
@@ -183,10 +186,10 @@ async fn hold(options: &Options, signals: &mut Signals) -> Result<u8, Stop> {
         flush::warn(&plan).await;
         strict::before_job(&plan).await
     };
-    tokio::select! {
+    plan.writing_reads = tokio::select! {
         checked = checking => checked?,
         signal = signals.ending() => return Err(Stop::by_signal(signal, "before the command was started")),
-    }
+    };
     let code = match &options.identity {
         Some(pattern) => following::follow(pattern, &plan, signals).await,
         None => {
@@ -325,6 +328,7 @@ impl Plan<'_> {
                 .map_err(Stop::failed)?,
             vias,
             claims: claims.collect::<Result<_, _>>()?,
+            writing_reads: Vec::new(),
             catcher: None,
             direct: Direct::read(&options.direct).map_err(|error| Stop::failed(error.to_string()))?,
             catches,

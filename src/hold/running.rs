@@ -80,6 +80,7 @@ pub(super) fn open_ports(plan: &Plan<'_>, term: &Arc<Term>) -> Result<Ports, Sto
         &plan.options.header,
         plan.strictness(),
     )
+    .inspect(|ports| ports.expect_writes(&plan.writing_reads))
     .map_err(|error| Stop::failed(format!("no local port can be opened: {error}")))
 }
 

@@ -6,28 +6,33 @@ use super::verdict::{Gap, Review};
 use super::via::{NoReport, Question};
 use super::{Plan, Stop};
 use crate::endpoint::{Endpoint, Protocol};
+use crate::report::WritingRead;
 
 /// What the hosts of a URL say about the job's protection. The texts are for the user.
 enum Finding {
-    Protected,
+    Protected(Vec<WritingRead>),
     /// One host can't protect the job.
     Unprotected(String),
     /// No host is available.
     Unknown(String),
 }
 
-/// Fails if the job is known to be unprotected.
-pub(super) async fn before_job(plan: &Plan<'_>) -> Result<(), Stop> {
+/// Fails if the job is known to be unprotected. Returns where reads may write, with the index of each way.
+pub(super) async fn before_job(plan: &Plan<'_>) -> Result<Vec<(usize, WritingRead)>, Stop> {
     let stop = |why: &str| Stop::failed(format!("the command was not started, because of --strict: {why}"));
     if plan.options.strict && plan.gates().next().is_none() {
         return Err(stop(NO_WAY));
     }
-    for (label, gate) in plan.gates().filter(|_| plan.options.strict) {
-        if let Finding::Unprotected(why) | Finding::Unknown(why) = ask(gate).await {
-            return Err(stop(&format!("at {label}, {why}")));
+    let mut writing_reads = Vec::new();
+    for (way, (label, gate)) in plan.gates().enumerate().filter(|_| plan.options.strict) {
+        match ask(gate).await {
+            Finding::Protected(reads) => writing_reads.extend(reads.into_iter().map(|read| (way, read))),
+            Finding::Unprotected(why) | Finding::Unknown(why) => {
+                return Err(stop(&format!("at {label}, {why}")));
+            }
         }
     }
-    Ok(())
+    Ok(writing_reads)
 }
 
 /// A session learns only at its start that it is fenced, and a reload may have changed that.
@@ -56,6 +61,7 @@ async fn ask(gate: &Endpoint) -> Finding {
     let question = Question::about(&name);
     let hosts = gate.for_each_host();
     let mut unavailable = Vec::new();
+    let mut writing_reads = Vec::new();
     for answer in question.ask_all(&hosts).await {
         let why = match answer {
             Ok(report) if is_exact && let Some(why) = report.fencing.gap() => {
@@ -71,7 +77,10 @@ async fn ask(gate: &Endpoint) -> Finding {
             Ok(report) if !report.has_fences => {
                 "no rule of the gate enforces a fence; remove mode: observe, or add a rule".into()
             }
-            Ok(_) => continue,
+            Ok(report) => {
+                writing_reads.extend(report.writing_reads);
+                continue;
+            }
             Err(why @ (NoReport::Refused(_) | NoReport::Unreachable { .. })) => {
                 unavailable.push(printable(&why.to_string()));
                 continue;
@@ -82,7 +91,7 @@ async fn ask(gate: &Endpoint) -> Finding {
     }
     match unavailable.len() == hosts.len() {
         true => Finding::Unknown(unavailable.join("; ")),
-        false => Finding::Protected,
+        false => Finding::Protected(writing_reads),
     }
 }
 

@@ -67,6 +67,7 @@ use super::verdict::{Judge, PortEvent, PortId, Request, Review, Strictness, WayK
 use super::{DEFAULT_HEADER, SILENT_MAX};
 use crate::base::Moment;
 use crate::endpoint::{Endpoint, GATES, Protocol};
+use crate::report::WritingRead;
 use crate::wire::destination::Destination;
 
 /// `NAME=URL`: a variable of the command, and the gate to which it leads.
@@ -169,6 +170,13 @@ impl Via {
 }
 
 impl Ports {
+    /// Notes what the gates have said before the job, each entry with the index of its way.
+    pub(super) fn expect_writes(&self, reads: &[(usize, WritingRead)]) {
+        for (way, read) in reads {
+            self.reporter.writing_reads.add(*way, read.clone());
+        }
+    }
+
     /// `catches` has the label and the gate of each `--catch`.
     pub(super) fn open(
         vias: &[Via],

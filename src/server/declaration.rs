@@ -90,13 +90,16 @@ impl Declaration {
     /// Of a configuration whose rules have taken over the earlier ones. `shown` is the configuration as JSON.
     pub(super) fn of(config: &Config, shown: &Value) -> Declaration {
         let (mut lists, locks) = (BTreeMap::new(), locks_of(config, shown));
+        let entries = shown["locks"].as_array().into_iter().flatten();
+        let required = entries.filter(|entry| entry["required"] == true);
+        let required = required.filter_map(|entry| entry["resource"].as_str()).collect();
         let declare = |(index, one): (usize, &One)| {
             let shown = &shown["listeners"][index];
             let all = Description::all_of(one, shown);
             let reading = Reading {
                 s3: all.iter().map(|description| description.s3.clone()).collect(),
                 locks: locks.clone(),
-                others: other_keys(one, shown),
+                others: other_keys(one, shown, &required),
             };
             let mut digests = all.into_iter().map(|Description { list, .. }| {
                 let digest = digest_of(&json!(list).to_string());
@@ -184,7 +187,8 @@ pub(super) fn locks_of(config: &Config, shown: &Value) -> Vec<[String; 2]> {
     entries.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
-fn other_keys(one: &One, shown: &Value) -> BTreeMap<String, Value> {
+/// `required` has the resources of the entries of `locks` with that key.
+fn other_keys(one: &One, shown: &Value, required: &BTreeSet<&str>) -> BTreeMap<String, Value> {
     let methods = shown["safe_methods"].as_array().into_iter().flatten();
     let methods: BTreeSet<_> = methods.filter_map(Value::as_str).collect();
     let hex = one
@@ -206,8 +210,16 @@ fn other_keys(one: &One, shown: &Value) -> BTreeMap<String, Value> {
         .collect();
     let forgetting =
         (!durations.is_empty()).then(|| ("forget_after", json!(digest_of(&json!(durations).to_string()))));
+    // Earlier versions don't know these keys, so they are declared only where they are in use.
+    let added = &one.listener.added;
+    let in_use = [
+        added.keeps_slashes.then(|| ("encoded_slashes", json!("keep"))),
+        added.allows_override.then(|| ("method_override", json!("allow"))),
+        (!required.is_empty()).then(|| ("required", json!(digest_of(&json!(required).to_string())))),
+    ];
     all.into_iter()
         .chain(forgetting)
+        .chain(in_use.into_iter().flatten())
         .map(|(key, value)| (key.to_owned(), value))
         .collect()
 }
@@ -350,8 +362,10 @@ pub(super) fn digest_of(text: &str) -> String {
 }
 
 const FORMAT: u64 = 1;
-const RULE_KEYS: [&str; 7] = [
+const RULE_KEYS: [&str; 9] = [
     "match",
+    "safe_methods",
+    "captures",
     "action",
     "mode",
     "fold_case",

@@ -9,10 +9,10 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::formats::check_formats;
-use super::succession::{replaced_by, with_successors};
+use super::succession::{One, replaced_by, with_successors};
 use super::summary::summary;
 use crate::config::{Store, means_the_same};
-use crate::decide::rules::{FenceIndex, Fenced, Kinds, Misfits, Mode};
+use crate::decide::rules::{FenceIndex, Fenced, Kinds, Misfits, Mode, Shape};
 use crate::gate::Config;
 use crate::marks::keeper::Keeper;
 use crate::marks::ledger::{SettleAfter, StoreError};
@@ -94,8 +94,16 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
                 one.listener.name
             ));
         }
-        let mut earlier = successor.predecessors.into_iter();
-        if earlier.any(|at| one.settings.renames(&*before.listeners[at].settings)) {
+        let earlier = successor.predecessors.iter().map(|at| &before.listeners[*at]);
+        let typed = gets_a_type(one, earlier.clone());
+        lines.extend(typed.map(|resource| {
+            format!(
+                "listener {}: the id in {resource} gets a type, and the names of locks stay as they are. So the holder of a lock \
+                 with another spelling, such as 007 for 7, gets wrong-lock; let all clients lock under the plain spelling first",
+                one.listener.name
+            )
+        }));
+        if earlier.clone().any(|old| one.settings.renames(&*old.settings)) {
             lines.push(format!(
                 "listener {}: some resources get other names. After a reload or a restart, requests are fenced under the earlier names too, until \
                  `fencegate reload --forget-old-names`",
@@ -104,6 +112,20 @@ pub fn compare(before: &Config, after: &Config) -> Vec<String> {
         }
     }
     lines
+}
+
+/// A resource whose id has a type now, and had none before.
+fn gets_a_type<'c>(one: &'c One, earlier: impl Iterator<Item = &'c One> + Clone) -> Option<&'c str> {
+    let shapes = |one: &'c One| one.fences.iter().map(|(_, fence)| &fence.shape);
+    let is_renamed = earlier.clone().any(|old| one.settings.renames(&*old.settings));
+    let had_type = |new: &Shape| {
+        earlier
+            .clone()
+            .flat_map(shapes)
+            .all(|old| old.has_type || !old.overlaps(new, false))
+    };
+    let typed = shapes(one).find(|new| is_renamed && new.has_type && !had_type(new));
+    typed.map(Shape::as_str)
 }
 
 /// The changes after which an old holder could still write.

@@ -59,6 +59,33 @@ impl Fencing {
     }
 }
 
+/// Whether the rules take a request over HTTP for a write. An answer says it only if the method suggests the opposite.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Access {
+    Read,
+    Write,
+}
+
+impl Access {
+    pub(crate) fn of(is_write: bool) -> Access {
+        if is_write { Access::Write } else { Access::Read }
+    }
+
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Access::Read => "read",
+            Access::Write => "write",
+        }
+    }
+
+    pub(crate) fn named(word: &str) -> Option<Access> {
+        [Access::Read, Access::Write]
+            .into_iter()
+            .find(|known| known.word() == word)
+    }
+}
+
+pub(crate) const ACCESS_FIELD: &str = "Fencegate-Access";
 pub(crate) const FENCING_FIELD: &str = "Fencegate-Fencing";
 pub(crate) const QUESTION_FIELD: &str = "Fencegate-Question";
 pub(crate) const REPORT_FIELD: &str = "Fencegate-Report";

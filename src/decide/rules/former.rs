@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use super::overlap::Renaming;
 use super::shortcuts::Shortcuts;
-use super::{Domains, Guards, RuleTerms, Rules, Scope};
+use super::{Domains, Guards, ListOptions, RuleTerms, Rules, Scope};
 
 /// The rules of earlier configurations, each with what became of its names. More can be added, but only
 /// while no request is fenced.
@@ -25,6 +25,7 @@ pub struct Former<R> {
     pub(crate) harmless: Box<[Vec<String>]>,
     /// The domains of an HTTP listener with the key `s3`.
     pub(crate) s3: Option<Domains>,
+    pub(crate) http: ListOptions,
     /// The rules as other gates get them.
     pub(crate) description: OnceLock<Arc<str>>,
 }
@@ -53,6 +54,7 @@ impl<R> Former<R> {
             scopes: Box::default(),
             harmless: Box::default(),
             s3: None,
+            http: ListOptions::default(),
             description: OnceLock::new(),
         }
     }
@@ -66,8 +68,8 @@ impl<R> Former<R> {
     }
 
     /// For the rules of an HTTP listener.
-    pub(crate) fn with_s3(self, s3: Option<Domains>) -> Self {
-        Former { s3, ..self }
+    pub(crate) fn for_http(self, s3: Option<Domains>, http: ListOptions) -> Self {
+        Former { s3, http, ..self }
     }
 
     /// The scope of one of the present rules.

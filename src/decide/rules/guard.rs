@@ -15,6 +15,8 @@ pub struct LockNames {
     pub prefix: String,
     /// The names of the resources.
     pub shape: Shape,
+    /// A write must name its lock.
+    pub(crate) is_required: bool,
 }
 
 /// Finds the parts of a resource's name.
@@ -56,6 +58,19 @@ impl Guards {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Whether some entry has `required: true`.
+    pub(crate) fn requires_names(&self) -> bool {
+        self.required().next().is_some()
+    }
+
+    pub(crate) fn required(&self) -> impl Iterator<Item = &LockNames> {
+        self.0.iter().filter(|names| names.is_required)
+    }
+
+    pub(crate) fn is_required_for(&self, resource: &str) -> bool {
+        self.required().any(|names| names.guard(resource))
     }
 
     /// The name of the resource's lock, if an entry covers it.
@@ -166,6 +181,7 @@ impl LockNames {
             lock: filled.collect::<Result<_, _>>()?,
             prefix: lock.split('{').next().unwrap_or_default().to_owned(),
             shape: Shape::new(resource, parts),
+            is_required: false,
         })
     }
 
@@ -206,7 +222,7 @@ impl LockNames {
 
 impl PartialEq for LockNames {
     fn eq(&self, other: &Self) -> bool {
-        (&self.shape, &self.lock) == (&other.shape, &other.lock)
+        (&self.shape, &self.lock, self.is_required) == (&other.shape, &other.lock, other.is_required)
     }
 }
 

@@ -47,11 +47,14 @@ pub(crate) use self::former::take_over_all;
 pub use self::former::{Former, take_over};
 pub use self::guard::LockNames;
 pub(crate) use self::guard::{Guards, NAME_BYTES_MAX};
+pub(crate) use self::http::{
+    AddedTerms, BodyCondition, Content, IdSource, IdType, Judged, ListOptions, NamedCapture, PathFrom,
+    check_capture_name,
+};
 pub use self::http::{
     Carrier, Conditions, Denial, FenceRule, HostPattern, Judgement, Pattern, Request, Rule, RuleSet,
     SAFE_METHODS, Template, TokenSource, Tried, ValuePattern, is_field_name, why,
 };
-pub(crate) use self::http::{Judged, PathFrom};
 pub use self::index::Demands;
 pub use self::kinds::{Kinds, Misfits};
 pub(crate) use self::miss::Miss;

@@ -84,7 +84,12 @@ impl<'a> Locks<'a> {
     /// Whether the token in the usual place counts for every resource.
     #[inline]
     pub(super) fn choose_nothing(&self) -> bool {
-        !self.has_list() && (self.name == FieldValue::Nothing || self.guards.is_empty())
+        !self.has_list()
+            && (self.guards.is_empty() || self.name == FieldValue::Nothing && !self.guards.requires_names())
+    }
+
+    pub(super) fn names_none(&self) -> bool {
+        !self.has_list() && self.name == FieldValue::Nothing
     }
 
     #[inline]
@@ -179,6 +184,11 @@ impl<'a> Locks<'a> {
             held += &format!(" and {} more", all.len() - SHOWN_MAX);
         }
         match self.guards.of(resource) {
+            Some(guard) if all.is_empty() => format!(
+                "{resource} belongs to the lock {:?}, which has required: true, and the client names no lock; send the lock's \
+                 name with the token, as hold does",
+                guard.name()
+            ),
             Some(guard) => format!(
                 "{resource} belongs to the lock {:?}, and the client holds {held}; take that lock to write here",
                 guard.name()

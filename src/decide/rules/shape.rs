@@ -16,6 +16,8 @@ pub struct Shape {
     /// How long the marks of these names stay unused. It is here because other crates build a `Fenced` field by
     /// field, so that type can't get another one.
     pub(crate) forget_after: Option<Duration>,
+    /// Whether an id in these names has a type.
+    pub(crate) has_type: bool,
 }
 
 /// One part of a name.
@@ -37,6 +39,7 @@ impl Shape {
             text: text.into(),
             parts: parts.into_iter().collect(),
             forget_after: None,
+            has_type: false,
         }
     }
 

@@ -119,6 +119,12 @@ impl Connection {
             Event::AnswerBegan => self.begin_answer(context),
             Event::PathExists => self.note_path(context),
             Event::Exempt => self.waiting.front_mut()?.request.is_exempt = true,
+            Event::IsWrite(effect) => {
+                let request = &mut self.waiting.front_mut()?.request;
+                request.is_write = true;
+                request.effect = effect;
+            }
+            Event::IsRead => self.waiting.front_mut()?.request.is_read = true,
             Event::Finished(outcome) => return self.finish(&outcome, context),
             Event::Unsent => self.drop_unsent(context),
             Event::RolledBack => {
@@ -248,12 +254,27 @@ impl Connection {
 
     fn finish(&mut self, outcome: &Outcome, context: &mut Context<'_>) -> Option<Warning> {
         let now = context.now;
-        let sent = self.waiting.pop_front();
-        if let Some(sent) = &sent {
+        let mut sent = self.waiting.pop_front();
+        if let Some(sent) = &mut sent {
+            if sent.request.is_read {
+                self.take_for_read(sent, outcome, context);
+            }
             context.if_strict(|evidence| self.transaction.finish(sent, outcome, evidence, now));
             self.follow_writes(context, |writes, client| writes.finish(sent, outcome, client));
         }
         context.contact.note_outcome(sent.as_ref(), outcome, now)
+    }
+
+    /// A request that was taken for a write has only read. So its failure doesn't count, and its success makes up only
+    /// for a try of which the gate has said nothing.
+    fn take_for_read(&mut self, sent: &mut Sent, outcome: &Outcome, context: &mut Context<'_>) {
+        if outcome.failure_kind().is_some() {
+            self.follow_writes(context, Writes::give_up_oldest);
+        } else if let Some(write) = self.transaction.write_of(sent) {
+            context.if_strict(|evidence| evidence.note_read(&write));
+        }
+        sent.request.is_write = false;
+        sent.request.effect = Effect::Read;
     }
 
     /// The bytes may be the start of a write.

@@ -49,6 +49,10 @@ pub(in crate::hold) enum Event {
     PathExists,
     /// The oldest request has a rule with `action: pass`.
     Exempt,
+    /// The gate takes the oldest request for a write, with this effect.
+    IsWrite(Effect),
+    /// The gate takes the oldest request for a read.
+    IsRead,
     /// The oldest request has ended.
     Finished(Outcome),
     /// `hold` resets the connection, and has not forwarded the client's last bytes.

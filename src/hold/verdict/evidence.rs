@@ -135,6 +135,14 @@ impl Evidence {
         *latest = sent_at.max(*latest);
     }
 
+    /// The gate has answered this request as a read. An earlier try without any answer may have been the same.
+    pub(super) fn note_read(&mut self, read: &Write) {
+        let missing = self.missing.get(&read.fingerprint);
+        if missing.is_some_and(|missing| missing.failure.is_unanswered && missing.since < read.sent_at) {
+            self.missing.remove(&read.fingerprint);
+        }
+    }
+
     pub(super) fn note_written(&mut self, write: Write) {
         self.note_answered(write.fingerprint, write.sent_at);
         if !write.is_certain {

@@ -7,6 +7,8 @@ use crate::report::{Refusal, RefusalKind};
 pub(in crate::hold) struct Failure {
     pub(in crate::hold) kind: RefusalKind,
     pub(in crate::hold) why: String,
+    /// The gate has said nothing about the request.
+    pub(in crate::hold) is_unanswered: bool,
 }
 
 impl Failure {
@@ -14,6 +16,7 @@ impl Failure {
         Failure {
             kind,
             why: printable(why),
+            is_unanswered: false,
         }
     }
 
@@ -27,10 +30,11 @@ impl Failure {
     }
 
     pub(in crate::hold) fn broken() -> Failure {
-        Failure::new(
-            RefusalKind::InDoubt,
-            "its connection has ended too early; check that the gate and the store run",
-        )
+        let why = "its connection has ended too early; check that the gate and the store run";
+        Failure {
+            is_unanswered: true,
+            ..Failure::new(RefusalKind::InDoubt, why)
+        }
     }
 
     pub(in crate::hold) fn timed_out() -> Failure {

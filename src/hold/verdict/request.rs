@@ -14,6 +14,8 @@ pub(in crate::hold) struct Request {
     pub(in crate::hold) target: Option<Target>,
     /// The gate has said that it needs no fence. So its success is no evidence, and repeats only itself.
     pub(in crate::hold) is_exempt: bool,
+    /// The gate has said that it only reads, whatever `effect` is.
+    pub(in crate::hold) is_read: bool,
 }
 
 /// A request that waits for its answer.
@@ -60,6 +62,7 @@ impl Request {
             effect: Effect::None,
             target: None,
             is_exempt: false,
+            is_read: false,
         }
     }
 

@@ -111,6 +111,11 @@ impl Writes {
         }
     }
 
+    /// The oldest request is no write after all.
+    pub(super) fn give_up_oldest(&mut self, client: &mut Client<'_>) {
+        self.settle(self.ended + 1..self.ended + 2, &WriteResult::GivenUp, client);
+    }
+
     /// The open transaction can't commit. Its writes are missing if a request has failed.
     pub(super) fn abort(&mut self, client: &mut Client<'_>) {
         let Some(failure) = client.last_failure else {

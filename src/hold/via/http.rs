@@ -5,6 +5,7 @@
 //! translates between the two, in the requests (`head.rs`) and in the answers (`answers.rs`). A signature
 //! forbids that (`signed.rs`).
 
+mod access;
 mod answers;
 mod effect;
 mod fields;
@@ -16,6 +17,8 @@ mod upload;
 
 use tokio::sync::oneshot;
 
+use self::access::Assumption;
+pub(super) use self::access::WritingReads;
 use self::head::Head;
 use self::names::Names;
 pub(super) use self::signed::Signed;
@@ -39,6 +42,8 @@ struct Http {
 #[derive(Default)]
 struct Note {
     is_head: bool,
+    /// Until the answer has come.
+    assumption: Option<Assumption>,
     /// A success shows that the path exists.
     needs_path: bool,
     /// The client's name for the store, if that is not the local port: it uses the port as a proxy, or was caught.
@@ -81,7 +86,11 @@ pub(super) async fn serve(mut client: Link, port: &Port) {
 async fn expect_unsent(client: &mut Link, session: &Session<'_, Note>) {
     let bytes = client.first_bytes().await.unwrap_or_default();
     let (bytes, body) = bytes.split_at(find_head_end(bytes, 0).unwrap_or(bytes.len()));
-    session.expect(request(&Head::read(bytes)), Note::default());
+    let head = Head::read(bytes);
+    session.expect(
+        request(&head, Assumption::of(&head, session.port).is_write),
+        Note::default(),
+    );
     report_unsent(bytes, body, session);
 }
 
@@ -89,13 +98,13 @@ async fn expect_unsent(client: &mut Link, session: &Session<'_, Note>) {
 fn report_unsent(bytes: &[u8], body: &[u8], session: &Session<'_, Note>) {
     let head = Head::read(bytes);
     let framing = parse_request(bytes, &mut HeaderStorage::new()).map_or(Framing::None, |head| head.framing);
-    if let Some(write) = effect::head_of_write(&head) {
+    if let Some(write) = effect::head_of_write(&head, Assumption::of(&head, session.port).is_write) {
         Upload::begin((&head, framing), write, session).read(body);
     }
 }
 
-fn request(head: &Head) -> Request {
-    let (what, is_write) = head.describe();
+fn request(head: &Head, is_write: bool) -> Request {
+    let (what, _by_method) = head.describe();
     let target = effect::target(head);
     let effect = effect::effect(head, &target, is_write);
     Request::new(what, is_write).with(effect, Some(target))
@@ -119,17 +128,19 @@ impl Dialect for Http {
             let parsed = parse_request(&bytes, &mut HeaderStorage::new())
                 .map(|head| (head.framing, head.wants_upgrade));
             let mut head = Head::read(&bytes);
+            let assumption = Assumption::of(&head, session.port);
+            let is_write = assumption.is_write;
             let write = session
                 .port
                 .is_strict
-                .then(|| effect::head_of_write(&head))
+                .then(|| effect::head_of_write(&head, is_write))
                 .flatten();
             let (request, mut note) = match term.settle().await {
                 Ok(presented) => {
                     has_token = presented.is_some();
-                    self.prepare(&mut head, presented, session.port).await
+                    self.prepare(&mut head, assumption, presented, session.port).await
                 }
-                Err(silence) => (request(&head), unsettled(&silence)),
+                Err(silence) => (request(&head, is_write), unsettled(&silence)),
             };
             if note.own_answer.is_some() {
                 session.expect(request, note);
@@ -164,13 +175,20 @@ impl Dialect for Http {
 
 impl Http {
     /// Makes the head that the gate gets.
-    async fn prepare(&self, head: &mut Head, presented: Option<&Presented>, port: &Port) -> (Request, Note) {
+    async fn prepare(
+        &self,
+        head: &mut Head,
+        assumption: Assumption,
+        presented: Option<&Presented>,
+        port: &Port,
+    ) -> (Request, Note) {
         // Before the names are translated, as for a request that can't be sent.
-        let mut request = request(head);
+        let mut request = request(head, assumption.is_write);
         let is_for_port = head.field("host").is_some_and(|host| self.names.is_local(host));
         let is_proxied = !is_for_port && (head.is_absolute() || port.is_caught());
         let mut note = Note {
             is_head: head.method() == "HEAD",
+            assumption: Some(assumption),
             needs_path: !matches!(head.method(), "DELETE" | "OPTIONS"),
             proxied_host: is_proxied.then(|| head.field("host").unwrap_or_default().to_owned()),
             signature: port.signed.kind(head).filter(|_| is_for_port),

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Port;
+use super::http::WritingReads;
 use crate::base::{Clock, Moment};
 use crate::hold::verdict::{ConnectionId, Event, Judge, Outcome, PortEvent, Refused, Request, Warning};
 use crate::report::Refusal;
@@ -15,6 +16,7 @@ pub(super) struct Reporter {
     judge: Mutex<Judge>,
     clock: Clock,
     connections: AtomicU64,
+    pub(super) writing_reads: WritingReads,
 }
 
 impl Reporter {
@@ -23,6 +25,7 @@ impl Reporter {
             judge: Mutex::new(judge),
             clock: Clock::new(),
             connections: AtomicU64::new(0),
+            writing_reads: WritingReads::default(),
         }
     }
 

@@ -107,6 +107,14 @@ impl Answer {
         Answer::bad_request(431, "the head is larger than max_header_bytes")
     }
 
+    /// The answer to a body that a rule reads, and that is larger than allowed.
+    pub(super) fn body_too_large(bytes_max: usize) -> Answer {
+        let detail = format!(
+            "the rule reads the body, and that has more than {bytes_max} bytes; send less at once, or raise limits.max_body_bytes"
+        );
+        Answer::bad_request(413, detail)
+    }
+
     /// The answer to a token, or another field that a rule reads, in the trailers. The rules need it before
     /// the body is let through.
     #[must_use]

@@ -8,13 +8,28 @@ use super::answer::Answer;
 use super::request::refuse_upgrade;
 use crate::config::{Credentials, Listener};
 use crate::decide::rules::verdict::Verdict;
-use crate::decide::rules::why::{came, origin, why};
-use crate::decide::rules::{AnyRule, Judged, Reads, Request, Rule, Scratch, Sender, is_field_name};
+use crate::decide::rules::why::{came, origin};
+use crate::decide::rules::{AnyRule, Content, Judged, Reads, Request, Rule, Scratch, Sender, is_field_name};
 use crate::gate::{Asked, Lines, Unit};
+use crate::wire::body::Body;
 use crate::wire::http1::{Framing, HeaderStorage, RequestHead, parse_request, write_request_head};
 
+/// The request that is asked about.
+#[derive(Clone, Copy)]
+struct Question<'q> {
+    settings: &'q Settings,
+    asked: &'q Asked,
+    body: &'q [u8],
+    body_bytes_max: usize,
+}
+
 /// Explains the request that is asked about.
-pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
+pub(crate) fn explain(
+    listener: &Listener,
+    settings: &Settings,
+    asked: &Asked,
+    body: Option<&[u8]>,
+) -> Result<String, String> {
     let [method, url] = &asked.words[..] else {
         return Err(
             "write the request as a METHOD and a URL, as PUT http://127.0.0.1:8080/orders/1 or PUT /orders/1"
@@ -30,27 +45,38 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     let (host, target) = split_url(url)?;
     let fields = write_fields(asked, host.unwrap_or(&listener.bind.to_string()))?;
     let head = |target: &str| format!("{method} {target} HTTP/1.1\r\n{fields}\r\n");
-    let kind = if settings.rules.is_safe(method) {
-        "read"
-    } else {
-        "write"
+    let question = Question {
+        settings,
+        asked,
+        body: body.unwrap_or_default(),
+        body_bytes_max: listener.added.max_body_bytes,
+    };
+    let mut findings = Lines::default();
+    let is_write = describe(question, &head(target), &head(url), &mut findings);
+    let kind = match is_write.unwrap_or_else(|| settings.rules.may_write(method)) {
+        true => "write",
+        false => "read",
     };
     let mut lines = Lines::about(listener);
     lines.add("request", &format!("{method} {target}, a {kind}"));
-    describe(settings, asked, &head(target), &head(url), &mut lines);
-    Ok(lines.0)
+    Ok(lines.0 + &findings.0)
 }
 
 /// Adds what happens to the request with this head. `with_url` is the head of a client that sends the whole
-/// URL instead of the path.
-fn describe(settings: &Settings, asked: &Asked, head: &str, with_url: &str, lines: &mut Lines) {
+/// URL instead of the path. Returns whether the rules take it for a write, if they are asked.
+fn describe(question: Question<'_>, head: &str, with_url: &str, lines: &mut Lines) -> Option<bool> {
+    let Question { settings, asked, .. } = question;
     let mut storage = HeaderStorage::new();
     match read(settings, head, &mut storage) {
         Ok(head) => {
             let clients = settings.credentials().and_then(Credentials::clients);
-            if lines.add_client(clients, asked.from) && judge(settings, asked, &head, lines) {
+            lines.add_client(clients, asked.from).then_some(())?;
+            let mut scratch = Scratch::default();
+            let is_write = judge(question, &head, &mut scratch, lines);
+            if !matches!(scratch.claims.verdict(), Verdict::Refuse(_)) {
                 note_changes(&head, with_url, lines);
             }
+            Some(is_write)
         }
         Err(answer) => {
             let (refusal, status) = (&answer.refusal, answer.status());
@@ -60,6 +86,7 @@ fn describe(settings: &Settings, asked: &Asked, head: &str, with_url: &str, line
                 refusal.detail
             );
             lines.add("decision", &decision);
+            None
         }
     }
 }
@@ -104,8 +131,14 @@ fn read<'h, 'b>(
     Ok(head)
 }
 
-/// Adds what the rules say. Returns whether the request may go through.
-fn judge(settings: &Settings, asked: &Asked, head: &RequestHead<'_, '_>, lines: &mut Lines) -> bool {
+/// Adds what the rules say, and leaves the claims in the scratch. Returns whether the request is a write.
+fn judge(
+    question: Question<'_>,
+    head: &RequestHead<'_, '_>,
+    scratch: &mut Scratch,
+    lines: &mut Lines,
+) -> bool {
+    let Question { settings, asked, .. } = question;
     let rules = &settings.rules;
     let request = Request {
         method: head.method,
@@ -114,9 +147,29 @@ fn judge(settings: &Settings, asked: &Asked, head: &RequestHead<'_, '_>, lines: 
         fields: head.fields,
         from: Sender::at(asked.from),
     };
-    let mut scratch = Scratch::default();
-    let judged = settings.extract(&request, None, &mut scratch);
-    let taken = trace(settings, &request, judged, lines);
+    let body = Body::new(question.body, head.fields, question.body_bytes_max);
+    let is_too_large = question.body.len() > question.body_bytes_max;
+    let content = if is_too_large {
+        Content::OverLimit
+    } else {
+        Content::Whole(&body)
+    };
+    let judged = settings.extract(&request, content, scratch);
+    let taken = trace(settings, (&request, content), judged, lines);
+    if taken.is_some_and(Rule::reads_body) && is_too_large {
+        lines.add(
+            "body",
+            &Answer::body_too_large(question.body_bytes_max).refusal.detail,
+        );
+    } else if question.body.is_empty() && taken.is_some_and(Rule::reads_body) {
+        lines.add("body", "none (give one with --body)");
+    }
+    for id in taken
+        .iter()
+        .flat_map(|rule| rules.ids_in_words(rule, &request, content))
+    {
+        lines.add("id", &id);
+    }
     if taken.is_some_and(|rule| rule.allow.is_some()) {
         lines.add(
             "from",
@@ -142,11 +195,7 @@ fn judge(settings: &Settings, asked: &Asked, head: &RequestHead<'_, '_>, lines: 
         };
         lines.add("token", &token);
     }
-    let unit = if rules.is_safe(head.method) {
-        Unit::Read
-    } else {
-        Unit::Write
-    };
+    let unit = if judged.write { Unit::Write } else { Unit::Read };
     lines.add_verdict(
         unit,
         &scratch.claims,
@@ -156,13 +205,13 @@ fn judge(settings: &Settings, asked: &Asked, head: &RequestHead<'_, '_>, lines: 
             false => "passes: it only makes the bucket, or a folder above the fenced objects",
         },
     );
-    !matches!(scratch.claims.verdict(), Verdict::Refuse(_))
+    judged.write
 }
 
 /// Adds the rules up to the one that takes the request, and returns that one.
 fn trace<'r>(
     settings: &'r Settings,
-    request: &Request<'_>,
+    (request, content): (&Request<'_>, Content<'_>),
     judged: Judged<'r, '_>,
     lines: &mut Lines,
 ) -> Option<&'r Rule> {
@@ -172,9 +221,8 @@ fn trace<'r>(
         (request.host, request.target) = (&request.host[bucket.len() + 1..], target);
         lines.add("s3", &format!("the host names the bucket, so rules see {target}"));
     }
-    let tried = settings.rules.trace(&request, &mut Scratch::default());
-    let taker = tried.iter().position(|(_, tried)| !tried.is_ruled_out());
-    let taken = taker.map(|at| tried[at].0);
+    let steps = settings.rules.steps(&request, content);
+    let taken = steps.last().filter(|step| step.is_last).map(|step| step.rule);
     if let Some(rule) = judged.rule.filter(|_| settings.keys.s3.is_some())
         && taken.is_none_or(|taken| taken.index != rule.index)
     {
@@ -184,8 +232,8 @@ fn trace<'r>(
         );
         return Some(rule);
     }
-    for (rule, tried) in tried.into_iter().take(taker.map_or(usize::MAX, |at| at + 1)) {
-        lines.add("rule", &format!("{}: {}", rule.name, why(rule, tried, &request)));
+    for step in steps {
+        lines.add("rule", &format!("{}: {}", step.rule.name, step.words));
     }
     taken
 }

@@ -7,6 +7,7 @@
 //! `h1/` and `h2/` read what clients send. The other files see both as a [`side::ClientSide`].
 
 mod answer;
+mod body_budget;
 mod body_end;
 mod client;
 mod credentials;
@@ -33,6 +34,7 @@ use tokio::net::TcpStream;
 pub use self::answer::Answer;
 pub use self::client::Peer;
 use self::client::Workspace;
+pub(crate) use self::explain::explain;
 pub use self::settings::{CommitPoint, Errors, HttpKeys, Limits, Redirects, Settings, Upgrades};
 use crate::base::Idle;
 use crate::config::{Configured, Credentials, Listener, Reader};
@@ -78,7 +80,7 @@ impl Protocol for Http {
     }
 
     fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
-        explain::explain(listener, settings, asked)
+        explain::explain(listener, settings, asked, None)
     }
 
     fn core(gate: &Gate) -> Core {

@@ -6,9 +6,9 @@ use super::{Settings, Upgrades};
 use crate::base::Reason;
 use crate::base::buf::BUF_MIN;
 use crate::base::field::is_named;
-use crate::decide::rules::RuleSet;
+use crate::decide::rules::{RuleSet, SAFE_METHODS};
 use crate::wire::http1::{Framing, RequestHead, Version};
-use crate::wire::report::Fencing;
+use crate::wire::report::{Access, Fencing};
 
 /// What an exchange needs to know of a request. It is small, because it lives as long as the exchange.
 #[derive(Clone, Copy, Debug)]
@@ -36,8 +36,10 @@ pub struct Facts {
     pub is_partial: bool,
     /// The request is itself conditional.
     pub conditional: bool,
-    /// Its method is not one of the safe ones.
+    /// It is a write. Until its rule is known, this says whether it could be one.
     pub write: bool,
+    /// For `hold`, if it would take the method for the other kind.
+    pub(crate) access: Option<Access>,
     /// The client wants to speak another protocol, and the listener allows it.
     pub upgrade: bool,
     /// The client authenticates the connection as a whole, so no other client may use the backend's
@@ -62,7 +64,8 @@ impl Facts {
             expect_continue: head.expect_continue,
             is_partial: false,
             conditional: false,
-            write: !rules.is_safe(head.method),
+            write: rules.may_write(head.method),
+            access: None,
             // An Upgrade field counts only if Connection names it (RFC 9110, 7.8), and never in HTTP/1.0.
             upgrade: head.wants_upgrade && head.version == Version::V11 && head.connection_names("upgrade"),
             connection_auth: head.connection_auth,
@@ -93,6 +96,15 @@ impl Facts {
             }
         }
         facts
+    }
+
+    /// Notes whether a request with this method is a write.
+    #[inline]
+    pub(super) fn set_write(&mut self, write: bool, method: &str) {
+        self.write = write;
+        if self.fencing.is_some() {
+            self.access = (write == SAFE_METHODS.contains(&method)).then(|| Access::of(write));
+        }
     }
 
     /// Whether the request can be sent again if the first try gets no answer. That holds for reads without a

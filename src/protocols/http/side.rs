@@ -30,6 +30,11 @@ pub(crate) trait ClientSide: Send {
         framing.is_empty()
     }
 
+    /// The whole body, if it has come with the head and needs no copy. Only for a request that is not open yet.
+    fn body_at_hand(&self, framing: Framing) -> Option<&[u8]> {
+        framing.is_empty().then_some(&[])
+    }
+
     /// The first byte of the payload, once it has been read.
     fn first_byte(&self) -> Option<u8>;
 

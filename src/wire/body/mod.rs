@@ -87,6 +87,11 @@ impl<'a> Body<'a> {
         Ok(())
     }
 
+    /// Whether a reader has found that it is too large after gzip.
+    pub(crate) fn is_too_large(&self) -> bool {
+        matches!(self.inflated.get(), Some(Err(error)) if error.is_too_large())
+    }
+
     /// The selected values, in the order of the body. There are none if the selector's format doesn't read the body.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use super::xml;
 
 /// Says which values of a body are meant. Two selectors are equal if they have the same steps.
 #[derive(Clone, Debug)]
-pub(crate) struct Selector {
+pub struct Selector {
     format: Format,
     text: String,
     steps: Vec<Step>,

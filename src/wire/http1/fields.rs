@@ -74,7 +74,7 @@ fn kind(name: &str) -> Kind {
         14 if is("http2-settings") => Kind::OtherHopByHop,
         14 if same_variable(name, "content-length") => Kind::Disguised,
         15 if is("fencegate-login") => Kind::Gate,
-        16 if is("fencegate-reason") => Kind::Gate,
+        16 if is("fencegate-reason") || is("fencegate-access") => Kind::Gate,
         16 if is("proxy-connection") => Kind::OtherHopByHop,
         16 if is("www-authenticate") => Kind::Auth,
         17 if is("fencegate-fencing") => Kind::Gate,

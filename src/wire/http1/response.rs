@@ -6,7 +6,7 @@ use httparse::{Header, ParserConfig, Response, Status};
 use super::fields::{Found, Side, read_fields};
 use super::head::{HeaderStorage, ends_lines_with_crlf};
 use super::{Framing, Version};
-use crate::wire::report::{FENCING_FIELD, Fencing};
+use crate::wire::report::{ACCESS_FIELD, Access, FENCING_FIELD, Fencing};
 
 /// An answer's head. Names, values and reason are the bytes as they came.
 #[derive(Debug)]
@@ -25,6 +25,7 @@ pub struct ResponseHead<'h, 'b> {
     pub connection_auth: bool,
     /// What the gate adds for a client that has said who holds its lock.
     pub(crate) fencing: Option<Fencing>,
+    pub(crate) access: Option<Access>,
     pub(super) raw: &'b [u8],
     pub(super) found: Found<'b>,
 }
@@ -62,6 +63,7 @@ impl ResponseHead<'_, '_> {
                 self.fencing
                     .map(|fencing| (FENCING_FIELD, fencing.word().as_bytes())),
             )
+            .chain(self.access.map(|access| (ACCESS_FIELD, access.word().as_bytes())))
     }
 
     /// How the body is framed towards a client of this version. HTTP/1.0 knows no chunks. If the backend ends
@@ -124,6 +126,7 @@ pub fn parse_response<'h, 'b>(
         keep_alive: found.stays_open(version) && framing != Framing::UntilClose,
         connection_auth: found.connection_auth,
         fencing: None,
+        access: None,
         raw: head,
         found,
     })

@@ -6,7 +6,7 @@ use httparse::Header;
 use super::fields::upgrades;
 use super::head::{line_end, line_start};
 use super::{Framing, RequestHead, ResponseHead, Version};
-use crate::wire::report::FENCING_FIELD;
+use crate::wire::report::{ACCESS_FIELD, FENCING_FIELD};
 
 /// What the gate adds to a request.
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +109,10 @@ pub fn write_response_head(out: &mut Vec<u8>, head: &ResponseHead<'_, '_>, optio
     if let Some(fencing) = head.fencing {
         out.extend_from_slice(FENCING_FIELD.as_bytes());
         write_field(out, b": ", fencing.word().as_bytes());
+        if let Some(access) = head.access {
+            out.extend_from_slice(ACCESS_FIELD.as_bytes());
+            write_field(out, b": ", access.word().as_bytes());
+        }
     }
     if head.status == 101 {
         write_upgrade(out, head.fields);

@@ -11,7 +11,10 @@ impl RuleSet {
     /// [`path::read`], but an ambiguous path is an error only if its reading could matter.
     #[inline]
     pub(super) fn read_path(&self, path: &str, into: &mut Segments) -> Result<(), &'static str> {
-        let read = path::read(path, self.paths, into);
+        let read = match self.former.http.keeps_slashes {
+            true => path::read_with_kept_slashes(path, self.paths, into),
+            false => path::read(path, self.paths, into),
+        };
         if read.is_err() && self.takes_any_path() && path.starts_with('/') {
             into.leave_unread(path);
             return Ok(());

@@ -1,5 +1,6 @@
 //! What the parts of the HTTP rules tell the verdict: the claim of one fence, and objections.
 
+use super::ids::{Combination, Ids};
 use super::path::Segments;
 use super::request::{Asked, Request};
 use super::special_fields::TOKENS;
@@ -9,7 +10,7 @@ use crate::base::field::same_variable;
 use crate::decide::rules::verdict::{Claims, Extracted, Fault, Objection};
 
 impl Rule {
-    /// Claims the resource that a fence names for this path. `unnamed` replaces the text of the objection if
+    /// Claims the resources that a fence names for this path. `unnamed` replaces the text of the objection if
     /// the path gives no name.
     #[inline]
     pub(super) fn claim(
@@ -30,11 +31,22 @@ impl Rule {
             write: asked.write,
             from: &asked.request.from,
         };
-        for reading in fence.resource.readings(asked) {
-            claims.claim(&claim, |name| {
-                let filled = fence.resource.fill(&reading, path, self.fold_case, name);
-                filled.map_err(|(reason, detail)| Fault::Unreadable(reason, unnamed.unwrap_or(detail)))
-            });
+        let claim_one = |ids: Combination<'_>, claims: &mut Claims| {
+            for reading in fence.resource.readings(asked) {
+                claims.claim(&claim, |name| {
+                    let filled = fence.resource.fill(&reading, (path, ids), self.fold_case, name);
+                    filled.map_err(|(reason, detail)| Fault::Unreadable(reason, unnamed.unwrap_or(detail)))
+                });
+            }
+        };
+        let captures = fence.resource.captures();
+        if captures.is_empty() {
+            claim_one(Combination::EMPTY, claims);
+        } else if !claim.is_plain_read() {
+            match Ids::of(captures, asked) {
+                Ok(ids) => ids.combinations().for_each(|ids| claim_one(ids, claims)),
+                Err(invalid) => claims.object_in_words(*self.unreadable(invalid)),
+            }
         }
     }
 

@@ -53,6 +53,16 @@ impl Conditions {
         fit
     }
 
+    /// The name of the first field whose comparison has this result.
+    pub(super) fn field_that_gives(&self, tried: Tried, asked: &Asked<'_>, fold_case: bool) -> Option<&str> {
+        let mut headers = self.headers.iter();
+        let mut query = self.query.iter();
+        let found = headers
+            .find(|(name, value)| header(asked, name, value, fold_case, 0) == tried)
+            .or_else(|| query.find(|(name, value)| query_field(asked, name, value, fold_case, 0) == tried));
+        found.map(|(name, _)| &**name)
+    }
+
     /// Whether there is a condition on this header field.
     pub(super) fn reads_header(&self, name: &str) -> bool {
         self.headers
@@ -119,7 +129,7 @@ fn header(asked: &Asked<'_>, name: &str, value: &ValuePattern, fold_case: bool, 
         );
     }
     let text = String::from_utf8_lossy(first.value);
-    match value.compare(text.trim_matches([' ', '\t']), fold_case) {
+    match value.compare_in_header(text.trim_matches([' ', '\t']), fold_case) {
         TextMatch::Same => Tried::Matches,
         TextMatch::Near => Tried::Unclear(
             "a header field's value differs from the one that the rule asks for only in letter case, or in the text around it",
@@ -235,35 +245,64 @@ impl ValuePattern {
         &self.0
     }
 
-    fn takes_all(&self) -> bool {
+    pub(super) fn takes_all(&self) -> bool {
         self.0.bytes().all(|b| b == b'*')
     }
 
     /// Whether every value that fits `later` also fits this pattern.
-    fn covers(&self, later: &ValuePattern) -> bool {
+    pub(super) fn covers(&self, later: &ValuePattern) -> bool {
         // Only a star of this pattern can take a star of the later one.
         self.takes_all() || (!later.takes_all() && fits(&self.0, &later.0))
     }
 
-    fn compare(&self, value: &str, fold_case: bool) -> TextMatch {
-        if self.takes_all() {
-            return TextMatch::Same;
-        }
-        let pattern = fold(&self.0);
-        if fits(&self.0, value) || (fold_case && fits(&pattern, &fold(value))) {
-            // Some backends cut a value at a NUL, or drop a line break.
-            return match value.chars().any(char::is_control) {
-                true => TextMatch::Near,
-                false => TextMatch::Same,
-            };
-        }
-        // Some backends take one value of a list, or drop parameters, quotes and spaces.
-        let near = |text: &str| fits(&pattern, &fold(text.trim_matches([' ', '\t', '"', '\'', '\0'])));
-        if near(value) || value.split([',', ';', '\0']).any(near) {
-            return TextMatch::Near;
-        }
-        TextMatch::Other
+    /// The pattern for a header field's value without its quotes.
+    pub(super) fn unquoted(&self) -> &str {
+        unquoted(&self.0)
     }
+
+    /// In a header field, double quotes around a value change nothing. SOAP's clients differ on them.
+    fn compare_in_header(&self, value: &str, fold_case: bool) -> TextMatch {
+        match (self.compare(value, fold_case), self.unquoted()) {
+            (TextMatch::Same, _) => TextMatch::Same,
+            (as_sent, pattern) if pattern == &*self.0 && unquoted(value) == value => as_sent,
+            (as_sent, pattern) => match compare(pattern, unquoted(value), fold_case) {
+                TextMatch::Other => as_sent,
+                closer => closer,
+            },
+        }
+    }
+
+    pub(super) fn compare(&self, value: &str, fold_case: bool) -> TextMatch {
+        match self.takes_all() {
+            true => TextMatch::Same,
+            false => compare(&self.0, value, fold_case),
+        }
+    }
+}
+
+fn compare(written: &str, value: &str, fold_case: bool) -> TextMatch {
+    let pattern = fold(written);
+    if fits(written, value) || (fold_case && fits(&pattern, &fold(value))) {
+        // Some backends cut a value at a NUL, or drop a line break.
+        return match value.chars().any(char::is_control) {
+            true => TextMatch::Near,
+            false => TextMatch::Same,
+        };
+    }
+    // Some backends take one value of a list, or drop parameters, quotes and spaces.
+    let near = |text: &str| fits(&pattern, &fold(text.trim_matches([' ', '\t', '"', '\'', '\0'])));
+    if near(value) || value.split([',', ';', '\0']).any(near) {
+        return TextMatch::Near;
+    }
+    TextMatch::Other
+}
+
+/// The text between two double quotes, if it has no other quote and no backslash. Otherwise the same text.
+fn unquoted(text: &str) -> &str {
+    let inside = text.strip_prefix('"').and_then(|text| text.strip_suffix('"'));
+    inside
+        .filter(|inside| !inside.contains(['"', '\\']))
+        .unwrap_or(text)
 }
 
 /// The error for a text that is not a pattern of hosts.

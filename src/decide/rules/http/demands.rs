@@ -4,7 +4,7 @@
 use super::host::{self, Host};
 use super::path::Segments;
 use super::request::Asked;
-use super::{HostPattern, Rule, ValuePattern, query};
+use super::{HostPattern, Rule, query};
 use crate::base::field::same_variable;
 use crate::decide::rules::index::{Demands, Field, Seen, Sketch};
 
@@ -12,17 +12,17 @@ pub(super) fn of(rule: &Rule) -> Demands {
     let mut demands = Demands::in_parts(&rule.path.sketch(), b'/');
     let hosts: Vec<Sketch> = rule.conditions.hosts.iter().map(sketch_host).collect();
     demands.one_of(&Field::Host, &hosts);
-    let mut demand = |field: Field, value: &ValuePattern| {
+    let mut demand = |field: Field, value: &str| {
         // An empty pattern takes every value.
-        if !value.as_str().is_empty() {
-            demands.one_of(&field, &[Sketch::glob(value.as_str())]);
+        if !value.is_empty() {
+            demands.one_of(&field, &[Sketch::glob(value)]);
         }
     };
     for (name, value) in &rule.conditions.headers {
-        demand(Field::Header(name.to_ascii_lowercase().into()), value);
+        demand(Field::Header(name.to_ascii_lowercase().into()), value.unquoted());
     }
     for (name, value) in &rule.conditions.query {
-        demand(Field::Query(name.clone()), value);
+        demand(Field::Query(name.clone()), value.as_str());
     }
     demands
 }

@@ -4,16 +4,17 @@
 //! second path belongs to one of these resources, or to none that has a fence. Otherwise a client could write
 //! to a resource without its token.
 
-use std::iter::repeat;
+use std::collections::BTreeSet;
 
 use super::claims::deny;
 use super::host::Host;
 use super::path_from::{PathFrom, read_query};
 use super::request::{Asked, Request, split_target};
+use super::template::NoNames;
 use super::{Rule, RuleSet};
 use crate::base::Reason;
 use crate::base::field::same_variable;
-use crate::decide::rules::verdict::Objection;
+use crate::decide::rules::verdict::{Fault, Objection};
 use crate::decide::rules::{Policy, Scratch};
 
 impl RuleSet {
@@ -158,8 +159,11 @@ impl RuleSet {
 
     fn rule_of(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<Option<&Rule>, Objection> {
         let detail = "stores could differ on whether a rule matches the Destination";
-        self.find(place, &scratch.destination)
-            .map_err(|_| deny(Reason::AmbiguousPath, detail, None))
+        let found = self.find(place, &scratch.destination);
+        found.map_err(|worded| match worded.objection.fault {
+            Fault::NeedsBody => worded.objection,
+            _ => deny(Reason::AmbiguousPath, detail, None),
+        })
     }
 }
 
@@ -167,14 +171,14 @@ impl Rule {
     /// Checks that the resources which the rule names for this path are claimed already.
     fn has_claimed(&self, place: &Asked<'_>, scratch: &Scratch) -> Result<(), Objection> {
         let own = self.fences.iter().filter(|fence| fence.path_from.is_none());
-        for (fence, reading) in own.flat_map(|fence| repeat(fence).zip(fence.resource.readings(place))) {
-            let mut name = String::new();
-            fence
-                .resource
-                .fill(&reading, &scratch.destination, self.fold_case, &mut name)
-                .map_err(|(reason, _)| deny(reason, UNNAMED, Some(self)))?;
-            let is_claimed = scratch.claims().any(|claim| claim.resource == name);
-            if !is_claimed {
+        let claimed: BTreeSet<&str> = scratch.claims().map(|claim| claim.resource).collect();
+        for fence in own {
+            let names = fence.resource.names(place, &scratch.destination, self.fold_case);
+            let names = names.map_err(|why| match why {
+                NoNames::Part((reason, _)) => deny(reason, UNNAMED, Some(self)),
+                NoNames::Capture(_) => deny(Reason::BadRequest, UNNAMED, Some(self)),
+            })?;
+            if !names.iter().all(|name| claimed.contains(&**name)) {
                 let detail = "the Destination names a resource that the request has no token for";
                 return Err(deny(Reason::UnmatchedWrite, detail, Some(self)));
             }

@@ -6,14 +6,15 @@
 use httparse::Header;
 
 use super::claims::deny;
-use super::path::{self, Segments, Tail};
+use super::content::Content;
+use super::overrides::refuse_header;
+use super::path::{self, Tail};
 use super::query::Plus;
 use super::request::{Asked, Request, Tried, split_target};
 use super::special_fields::SpecialFields;
-use super::{Rule, RuleSet, demands};
+use super::{Rule, RuleSet};
 use crate::base::Reason;
-use crate::decide::rules::index::Field;
-use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
+use crate::decide::rules::verdict::{Claims, Objection, Verdict};
 use crate::decide::rules::{AnyRule, Locks, Policy, Scratch, Sent};
 
 /// The result of [`RuleSet::judge`].
@@ -60,10 +61,18 @@ impl Denial<'_> {
     }
 }
 
+/// The rule that the verdict on a request belongs to, and whether the request is a write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Taken<'r> {
+    pub(crate) rule: Option<&'r Rule>,
+    pub(crate) write: bool,
+}
+
 impl RuleSet {
-    /// Finds the rule, the resources and the tokens of a request.
+    /// Finds the rule, the resources and the tokens of a request. It sees no body, so a rule that reads one refuses the
+    /// request.
     pub fn judge<'r>(&'r self, request: &Request<'_>, scratch: &mut Scratch) -> Judgement<'r> {
-        let (rule, write) = (self.extract(request, scratch), !self.is_safe(request.method));
+        let Taken { rule, write } = self.extract(request, Content::Unread, scratch);
         match (scratch.claims.objection(), rule) {
             (Some(objection), _) => Judgement::Refused(Denial {
                 reason: objection.reason(),
@@ -79,11 +88,19 @@ impl RuleSet {
         }
     }
 
-    /// Puts the claims of a request into the scratch. Returns the rule that the verdict belongs to.
-    pub(crate) fn extract(&self, request: &Request<'_>, scratch: &mut Scratch) -> Option<&Rule> {
+    /// Puts the claims of a request into the scratch.
+    pub(crate) fn extract(
+        &self,
+        request: &Request<'_>,
+        content: Content<'_>,
+        scratch: &mut Scratch,
+    ) -> Taken<'_> {
         scratch.claims.clear();
-        let found = self.try_extract(request, scratch);
-        self.conclude(found, scratch)
+        let taken = self.try_extract(request, content, scratch);
+        Taken {
+            write: taken.map_or_else(|_| self.may_write(request.method), |taken| taken.write),
+            rule: self.conclude(taken.map(|taken| taken.rule), scratch),
+        }
     }
 
     /// Notes the objection that has ended the extraction. Returns the rule that the verdict belongs to.
@@ -105,24 +122,61 @@ impl RuleSet {
 
     /// The error is an objection that refuses the request in every mode. After any other objection the
     /// checks go on: a rule that only observes must not hide a `Destination` under a rule that enforces.
-    fn try_extract(&self, request: &Request<'_>, scratch: &mut Scratch) -> Result<Option<&Rule>, Objection> {
+    fn try_extract(
+        &self,
+        request: &Request<'_>,
+        content: Content<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<Taken<'_>, Objection> {
         let special = SpecialFields::of(request.fields);
-        let (path, asked) = self.ask(request, &special);
+        let (path, asked) = self.ask(request, &special, content);
         let write = asked.write;
         let claims = &mut scratch.claims;
         if request.target == "*" && !write {
             // `OPTIONS *` asks about the server as a whole, so it has no path that a rule could match.
-            refuse_override(&special, None, true)?;
+            refuse_override(&special, true)?;
             self.meet_no_rule(write, claims);
-            return Ok(None);
+            return Ok(Taken { rule: None, write });
         }
         if let Err(detail) = self.read_path(path, &mut scratch.segments) {
             self.check_ambiguous(&asked, &special, path, detail)?;
             self.meet_no_rule(write, claims);
-            return Ok(None);
+            return Ok(Taken { rule: None, write });
         }
-        let found = self.find(&asked, &scratch.segments)?;
-        self.take(found, &asked, &special, scratch).map(|()| found)
+        let taken = self.find_and_take(&asked, &special, scratch)?;
+        match self.may_be_overridden(taken.rule) {
+            true => self.take_overrides(taken, &asked, &special, scratch),
+            false => Ok(taken),
+        }
+    }
+
+    /// Judges the path in the scratch under one method.
+    #[inline(always)] // the request's usual way calls it only once
+    pub(super) fn find_and_take(
+        &self,
+        asked: &Asked<'_>,
+        special: &SpecialFields<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<Taken<'_>, Objection> {
+        let rule = match self.find(asked, &scratch.segments) {
+            Ok(found) => found,
+            Err(worded) => {
+                let objection = scratch.claims.note_words(*worded);
+                let observer = objection.observer().ok_or(objection)?;
+                scratch.claims.object(objection);
+                Some(&self.rules[observer])
+            }
+        };
+        let write = rule.map_or(asked.write, |rule| rule.writes(asked));
+        let under_rule;
+        let asked = if write == asked.write {
+            asked
+        } else {
+            under_rule = Asked { write, ..*asked };
+            &under_rule
+        };
+        self.take(rule, asked, special, scratch)?;
+        Ok(Taken { rule, write })
     }
 
     /// Claims what the rule `found` names for the path in the scratch, or applies `unmatched`.
@@ -185,16 +239,19 @@ impl RuleSet {
         claims: &mut Claims,
     ) -> Result<(), Objection> {
         let bound = asked.write || found.is_some() || self.has_token(asked);
-        refuse_override(special, found, bound)?;
+        if special.method_override && !self.former.http.allows_override {
+            return Err(refuse_header(found));
+        }
+        refuse_other_path(special, found, bound)?;
         if special.connection && bound && self.loses_a_field(asked.request.fields, found) {
             claims.object(deny(Reason::BadRequest, HOP_BY_HOP, found));
         }
         Ok(())
     }
 
-    /// How each rule and a request fit together, in order; empty if the path is ambiguous. For explanations.
+    /// How each rule and the head of a request fit together, in order; empty if the path is ambiguous. For explanations.
     pub fn trace(&self, request: &Request<'_>, scratch: &mut Scratch) -> Vec<(&Rule, Tried)> {
-        let (path, asked) = self.ask(request, &SpecialFields::default());
+        let (path, asked) = self.ask(request, &SpecialFields::default(), Content::Unread);
         if self.read_path(path, &mut scratch.segments).is_err() {
             return Vec::new();
         }
@@ -209,11 +266,15 @@ impl RuleSet {
         &'a self,
         request: &Request<'a>,
         special: &SpecialFields<'a>,
+        content: Content<'a>,
     ) -> (&'a str, Asked<'a>) {
         let (path, query) = split_target(request.target);
+        let write = !self.is_safe(request.method);
         let asked = Asked {
             request: *request,
-            write: !self.is_safe(request.method),
+            is_listeners_write: write,
+            write,
+            content,
             query,
             plus: Plus::Space,
             locks: Locks {
@@ -223,30 +284,6 @@ impl RuleSet {
             },
         };
         (path, asked)
-    }
-
-    /// The first rule that takes the request. Refuses the request if backends could differ on that.
-    pub(super) fn find<'r>(
-        &'r self,
-        asked: &Asked<'_>,
-        segments: &Segments,
-    ) -> Result<Option<&'r Rule>, Objection> {
-        let see = |field: &Field| demands::see(asked, segments, field);
-        let found = self.former.shortcuts.first(&self.rules, see, |rule| {
-            let tried = rule.try_on(asked, segments);
-            (!tried.is_ruled_out()).then_some((rule, tried))
-        });
-        let Some((rule, tried)) = found else {
-            return Ok(None);
-        };
-        let (reason, detail) = match tried {
-            Tried::Matches => return Ok(Some(rule)),
-            Tried::Parameters => (Reason::AmbiguousPath, PARAMETERS),
-            Tried::Shifted => (Reason::AmbiguousPath, SHIFTED),
-            Tried::Unclear(detail) => (Reason::BadRequest, detail),
-            _ => (Reason::BadRequest, METHOD_CASE),
-        };
-        Err(Objection::new(Fault::Uncertain(reason, detail), Some(rule)))
     }
 
     /// Checks a request with an ambiguous path. Only a read without a token can pass, if no rule fits any
@@ -260,7 +297,7 @@ impl RuleSet {
     ) -> Result<(), Objection> {
         let readings = path::readings(path);
         let could_match = |rule: &Rule| {
-            rule.takes_reads()
+            (rule.takes_reads() || rule.writes(asked))
                 && !rule.conditions.ask(asked, rule.fold_case).is_ruled_out()
                 && readings.iter().any(|reading| {
                     let segment = |i: usize| &*reading[i];
@@ -273,7 +310,7 @@ impl RuleSet {
         if asked.write || self.has_token(asked) || self.rules.iter().any(could_match) {
             return Err(deny(Reason::AmbiguousPath, detail, None));
         }
-        refuse_override(special, None, false)
+        refuse_override(special, false)
     }
 
     /// Whether the request carries the token of some rule.
@@ -305,67 +342,24 @@ impl RuleSet {
     }
 }
 
-impl Rule {
-    pub(super) fn try_on(&self, asked: &Asked<'_>, segments: &Segments) -> Tried {
-        let path = self.path.fit(segments, self.fold_case);
-        if path == Tried::OtherPath {
-            return path;
-        }
-        let method = self.takes_method(asked);
-        if method == Tried::OtherMethod {
-            return method;
-        }
-        let conditions = self.conditions.ask(asked, self.fold_case);
-        if conditions.is_ruled_out() {
-            return conditions;
-        }
-        let checks = [method, path, conditions];
-        checks
-            .into_iter()
-            .find(|tried| *tried != Tried::Matches)
-            .unwrap_or(Tried::Matches)
-    }
-
-    pub(super) fn takes_method(&self, asked: &Asked<'_>) -> Tried {
-        if !asked.write && !self.passes() {
-            return match self.takes_reads() {
-                true => Tried::Matches,
-                false => Tried::OtherMethod,
-            };
-        }
-        let Some(methods) = &self.methods else {
-            return Tried::Matches;
-        };
-        let method = asked.request.method;
-        if methods.iter().any(|m| **m == *method) {
-            Tried::Matches
-        } else if methods.iter().any(|m| m.eq_ignore_ascii_case(method)) {
-            Tried::MethodCase
-        } else {
-            Tried::OtherMethod
-        }
+/// For a request that no rule can take. Refuses it if a field asks the backend for another method, because a read could
+/// then write.
+fn refuse_override(special: &SpecialFields<'_>, bound: bool) -> Result<(), Objection> {
+    match special.method_override {
+        true => Err(deny(Reason::MethodOverride, OTHER_METHOD, None)),
+        false => refuse_other_path(special, None, bound),
     }
 }
 
-/// Refuses a request with a field that asks the backend for another method, because a read could then write.
-/// Refuses one that asks for another path only if the request is `bound`: it writes, carries a token, or a
-/// rule takes it.
-fn refuse_override(special: &SpecialFields<'_>, rule: Option<&Rule>, bound: bool) -> Result<(), Objection> {
-    if special.method_override {
-        return Err(deny(Reason::MethodOverride, OVERRIDE, rule));
+/// Refuses a request that asks the backend for another path, if it is `bound`: it writes, carries a token, or a rule takes it.
+fn refuse_other_path(special: &SpecialFields<'_>, rule: Option<&Rule>, bound: bool) -> Result<(), Objection> {
+    match special.path_override && bound {
+        true => Err(deny(Reason::AmbiguousPath, OTHER_PATH, rule)),
+        false => Ok(()),
     }
-    if special.path_override && bound {
-        return Err(deny(Reason::AmbiguousPath, OTHER_PATH, rule));
-    }
-    Ok(())
 }
 
-const METHOD_CASE: &str =
-    "methods are case-sensitive, and this one differs from a method of the rule only in letter case";
-const PARAMETERS: &str = "a segment has a ; and the rule would match the path without the text after it";
-const OVERRIDE: &str = "a header field asks the store for another method";
+const OTHER_METHOD: &str = "a header field asks the store for another method, and no rule can read this path";
 const OTHER_PATH: &str = "a header field asks the store for another path";
 const HOP_BY_HOP: &str = "Connection names a field that the rule reads";
-const SHIFTED: &str =
-    "whether a rule matches depends on how the store reads an empty segment or an encoded slash";
 const DENIED: &str = "the rule denies this write";

@@ -4,13 +4,22 @@
 //! could have two names, and so two fences. Two resources with the same name share a fence, which refuses too
 //! many writes, never too few. [`Template`] makes that unlikely, but can't exclude it.
 
+mod added;
 mod any_path;
+mod body_condition;
+mod capture;
 mod claims;
 mod condition;
+mod content;
 mod demands;
 mod destination;
+mod find;
+mod fit;
+mod id_type;
+mod ids;
 mod judge;
 mod mixed;
+mod overrides;
 mod passing;
 mod path_from;
 mod pattern;
@@ -25,18 +34,26 @@ mod special_fields;
 mod template;
 #[cfg(test)]
 pub(super) mod tests;
+mod trace;
+mod typed_path;
 mod uncompared;
 pub mod why;
 
 use std::hash::Hash;
 use std::ops::Deref;
 
+pub(crate) use self::added::{AddedTerms, ListOptions};
+pub(crate) use self::body_condition::BodyCondition;
+pub(crate) use self::capture::{IdSource, NamedCapture};
 pub use self::condition::{Conditions, HostPattern, ValuePattern};
+pub(crate) use self::content::Content;
+pub(crate) use self::id_type::IdType;
 pub use self::judge::{Denial, Judgement};
 pub(crate) use self::path_from::PathFrom;
 pub use self::pattern::Pattern;
 pub use self::request::{Request, Tried};
 pub(crate) use self::s3::Judged;
+pub(crate) use self::segment::check_capture_name;
 pub use self::source::{Carrier, TokenSource};
 pub use self::template::{Template, is_field_name};
 use super::overlap::{self, Comparison};
@@ -94,9 +111,11 @@ pub struct FenceRule {
 
 /// The safe methods of a listener that sets none.
 pub const SAFE_METHODS: [&str; 6] = ["GET", "HEAD", "OPTIONS", "PROPFIND", "REPORT", "SEARCH"];
+/// The header fields that say how a body is read.
+const BODY_FIELDS: [&str; 2] = ["content-type", "content-encoding"];
 
 impl RuleSet {
-    /// Whether this method only reads. Methods are case-sensitive, so `get` is a write.
+    /// Whether this method only reads, unless a rule has its own list. Methods are case-sensitive, so `get` is a write.
     #[must_use]
     pub fn is_safe(&self, method: &str) -> bool {
         self.safe_methods.iter().any(|safe| **safe == *method)
@@ -151,7 +170,9 @@ impl Rules for RuleSet {
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
-        self.compare(before).is_stricter || super::changes_locks(self, before)
+        self.compare(before).is_stricter
+            || super::changes_locks(self, before)
+            || !self.own_safe_methods().eq(before.own_safe_methods())
     }
 }
 
@@ -170,7 +191,9 @@ impl AnyRule for Rule {
     }
 
     fn covers(&self, later: &Rule) -> bool {
+        let takes_all_methods = self.methods.is_none() && self.takes_reads();
         include(self.methods.as_deref(), later.methods.as_deref())
+            && (takes_all_methods || self.own_safe_methods() == later.own_safe_methods())
             && (self.takes_reads() || !later.takes_reads() && (self.passes() || !later.passes_reads()))
             && self.covers_place(later, &later.conditions.hosts)
     }
@@ -188,7 +211,7 @@ impl AnyRule for Rule {
     }
 
     fn captures_like(&self, other: &Self) -> bool {
-        self.path.as_str() == other.path.as_str()
+        self.path.as_str() == other.path.as_str() && self.captures().eq(other.captures())
     }
 
     fn naming(&self) -> impl PartialEq {
@@ -200,7 +223,10 @@ impl Rule {
     /// How the rule names the resources of a path.
     fn names(&self) -> impl PartialEq {
         let fences = self.fences.iter();
-        let names = fences.map(|fence| (fence.resource.as_str(), &fence.path_from));
+        let names = fences.map(|fence| {
+            let template = &fence.resource;
+            (template.as_str(), template.captures(), &fence.path_from)
+        });
         (self.fold_case, names.collect::<Vec<_>>())
     }
 
@@ -223,12 +249,14 @@ impl Rule {
 
     /// Whether the rule reads a header field of this name after it has matched.
     fn reads_header(&self, name: &str) -> bool {
-        self.fences.iter().any(|fence| {
+        let is_of_body = BODY_FIELDS.iter().any(|known| known.eq_ignore_ascii_case(name));
+        let is_of_fence = |fence: &FenceRule| {
             let path_from = fence.path_from.as_deref();
             fence.token.reads_header(name)
                 || fence.resource.uses_header(name)
                 || path_from.is_some_and(|from| from.eq_ignore_ascii_case(name))
-        })
+        };
+        is_of_body && self.reads_body() || self.fences.iter().any(is_of_fence)
     }
 
     /// Where the rule looks for tokens, and all other header fields that it reads.
@@ -242,7 +270,11 @@ impl Rule {
             )
         });
         let conditions = self.conditions.headers.iter().map(|(name, _)| name);
-        (fences.collect::<Vec<_>>(), conditions.collect::<Vec<_>>())
+        (
+            fences.collect::<Vec<_>>(),
+            conditions.collect::<Vec<_>>(),
+            self.reads_body(),
+        )
     }
 
     fn has_second_path(&self) -> bool {

@@ -3,7 +3,6 @@
 
 use super::claims::deny;
 use super::path::Segments;
-use super::query::{self, Field};
 use super::request::Asked;
 use super::{Rule, SAFE_METHODS};
 use crate::base::Reason;
@@ -17,9 +16,6 @@ impl Rule {
         if !self.path.is_any() && (path.tail.is_some() || path.text.contains(';')) {
             claims.object(deny(Reason::AmbiguousPath, ODD_PATH, Some(self)));
         }
-        if query::find(asked.query.unwrap_or_default(), "_method") != Field::Absent {
-            claims.object(deny(Reason::MethodOverride, OTHER_METHOD, Some(self)));
-        }
     }
 
     /// Whether this rule passes, and lists a method that usually reads.
@@ -29,7 +25,7 @@ impl Rule {
 
     /// A method of which this rule, which passes, takes all requests that `later` would fence or deny.
     pub(crate) fn hidden_method(&self, later: &Rule, is_safe: impl Fn(&str) -> bool) -> Option<String> {
-        let is_taken = |method: &&str| match is_safe(method) {
+        let is_taken = |method: &&str| match later.is_safe(method, &is_safe) {
             true => later.takes_reads() && later.reads == Reads::Raise,
             false => later.takes_write(Some(method)),
         };
@@ -45,5 +41,3 @@ impl Rule {
 
 const ODD_PATH: &str =
     "the rule has action: pass, and stores differ on a path with a ;, an empty segment or an encoded slash";
-const OTHER_METHOD: &str =
-    "the rule has action: pass, and the query field _method asks the store for another method";

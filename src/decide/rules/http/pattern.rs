@@ -1,10 +1,13 @@
 //! Path patterns such as `/{bucket}/{*key}`. A pattern matches whole paths: `{name}` takes one segment, and
 //! `{*rest}` at the end takes one or more. Both can have fixed text beside them, as in `{name}.csv`: see
-//! `mixed.rs`. `url/path.rs` decodes the paths and refuses ambiguous ones.
+//! `mixed.rs`. `{name:int}` has a type: see `typed_path.rs`. `url/path.rs` decodes the paths and refuses ambiguous ones.
 
 use std::borrow::Cow;
 use std::ops::Range;
+use std::sync::Arc;
 
+use super::added::AddedTerms;
+use super::id_type::IdType;
 use super::mixed::Mixed;
 use super::path::{Segments, Tail};
 use super::request::Tried;
@@ -19,6 +22,10 @@ pub struct Pattern {
     segments: Box<[Segment]>,
     /// Whether more segments may follow the last one, because it has `{*rest}`.
     takes_rest: bool,
+    /// The captures that have a type.
+    pub(super) typed: Box<[Capture]>,
+    /// More keys of the pattern's rule.
+    pub(super) added: Option<Arc<AddedTerms>>,
 }
 
 /// The longest path that Linux knows.
@@ -48,13 +55,14 @@ impl Pattern {
             format!("the path pattern {text:?} must start with a slash, as in \"/{{bucket}}/{{*key}}\"")
         })?;
         let (mut segments, mut takes_rest) = (Vec::<Segment>::new(), false);
+        let mut types = Vec::new();
         let mut parts = body.split('/').peekable();
         if body.is_empty() {
             parts.next(); // the path `/` has no segments
         }
         while let Some(part) = parts.next() {
             let segment;
-            (segment, takes_rest) = Segment::read(part, parts.peek().is_none())?;
+            (segment, takes_rest) = Segment::read(part, parts.peek().is_none(), &mut types)?;
             segments.push(segment);
         }
         let mut names = segments.iter().flat_map(Segment::names);
@@ -65,11 +73,30 @@ impl Pattern {
                 ));
             }
         }
-        Ok(Pattern {
+        let untyped = Pattern {
             text: text.into(),
             segments: segments.into(),
             takes_rest,
+            ..Pattern::any()
+        };
+        let typed = types.into_iter().filter_map(|(name, id_type)| {
+            let id_type = Some(id_type);
+            Some(Capture {
+                id_type,
+                ..untyped.find_capture(name)?
+            })
+        });
+        Ok(Pattern {
+            typed: typed.collect(),
+            ..untyped
         })
+    }
+
+    pub(crate) fn with_added(self, added: Option<AddedTerms>) -> Pattern {
+        Pattern {
+            added: added.map(Arc::new),
+            ..self
+        }
     }
 
     /// The pattern of a rule without a path: it matches every path.
@@ -79,6 +106,8 @@ impl Pattern {
             text: "(any path)".into(),
             segments: Box::default(),
             takes_rest: true,
+            typed: Box::default(),
+            added: None,
         }
     }
 
@@ -100,14 +129,47 @@ impl Pattern {
 
     /// Where a capture stands.
     pub(super) fn find_capture(&self, name: &str) -> Option<Capture> {
+        let typed = self.typed.iter().find(|capture| *capture.name == *name);
         self.segments.iter().enumerate().find_map(|(index, segment)| {
             let place = segment.names().iter().position(|known| **known == *name)?;
             Some(Capture {
+                name: name.into(),
                 segment: index,
                 rest: self.is_rest(index),
                 inside: segment.mixed().map(|mixed| (mixed.clone(), place)),
+                id_type: typed.and_then(|capture| capture.id_type),
             })
         })
+    }
+
+    /// The segment of the pattern that takes this segment of a path, and no other.
+    pub(super) fn single_segment(&self, index: usize) -> Option<&Segment> {
+        self.segments.get(index).filter(|_| !self.is_rest(index))
+    }
+
+    /// Whether a path that fits has no needless percent-encoding in the pattern's fixed text. Some routers compare
+    /// that text before they decode the path.
+    pub(super) fn is_spelled_plainly(&self, path: &Segments, fold_case: bool) -> bool {
+        if path.escaped.is_empty() {
+            return true;
+        }
+        let mut masked = path.text.clone();
+        for at in &path.escaped {
+            // No fixed text has a control character.
+            masked.replace_range(*at..=*at, "\x01");
+        }
+        let segment = |index: usize| &masked[path.firm[index].clone()];
+        let tail = path.tail.unwrap_or_default();
+        self.fit_segments(path.count(), tail, segment, fold_case) == Tried::Matches
+    }
+
+    /// The fixed segments with which all of its paths begin.
+    pub(crate) fn fixed_start(&self) -> String {
+        let texts = self.segments.iter().map_while(|segment| match segment {
+            Segment::Literal(text) => Some(&**text),
+            Segment::Capture(_) | Segment::Mixed(_) => None,
+        });
+        format!("/{}", texts.collect::<Vec<_>>().join("/"))
     }
 
     /// Whether the pattern takes paths of any depth.
@@ -161,7 +223,7 @@ impl Pattern {
                 mixed.takes(&samples.join("/"), fold_case)
             }
         };
-        long_enough && self.segments.iter().enumerate().all(covers)
+        long_enough && self.segments.iter().enumerate().all(covers) && self.covers_types(other)
     }
 
     /// The pattern without its first slash, for the index.
@@ -199,6 +261,8 @@ impl Pattern {
         same_length
             && self.segments.iter().zip(&other.segments).enumerate().all(meet)
             && last.is_none_or(|(a, b)| a.ends_like(b))
+            && !self.types_exclude(other)
+            && !other.types_exclude(self)
     }
 
     /// Compares the pattern with a path.
@@ -264,12 +328,14 @@ impl Pattern {
 /// The place of a capture in its pattern.
 #[derive(Clone, Debug)]
 pub(super) struct Capture {
+    pub(super) name: Box<str>,
     /// The index of the segment where it starts.
     pub(super) segment: usize,
     /// Whether it takes all following segments too.
     pub(super) rest: bool,
     /// If it takes only a part of these: their pattern, and its index there.
-    inside: Option<(Mixed, usize)>,
+    pub(super) inside: Option<(Mixed, usize)>,
+    pub(super) id_type: Option<IdType>,
 }
 
 impl Capture {

@@ -55,6 +55,14 @@ pub(super) fn find_own<'q>(query: &'q str, name: &str) -> Field<'q> {
     })
 }
 
+/// The decoded values of all fields with this name, which only fencegate reads.
+pub(super) fn all_own<'q>(query: &'q str, name: &str) -> impl Iterator<Item = Cow<'q, str>> {
+    query.split('&').filter_map(move |pair| {
+        let (key, value) = pair.split_once('=')?;
+        (decode(key, Plus::Space)? == name).then(|| decode(value, Plus::Space))?
+    })
+}
+
 /// Looks for the field whose decoded name is `like` the wanted one. The name is `None` if it can't be
 /// decoded.
 fn search<'q>(query: &'q str, like: impl Fn(Option<&str>) -> TextMatch) -> Field<'q> {

@@ -3,6 +3,7 @@
 use std::slice;
 
 use super::Rule;
+use super::body_condition::BodyCondition;
 use super::condition::HostPattern;
 use super::query::same_key;
 use crate::base::field::same_variable;
@@ -11,12 +12,28 @@ use crate::decide::rules::Shadow;
 impl Rule {
     /// Whether this rule takes or refuses every request of `later` for these hosts, whatever its method is.
     pub(super) fn covers_place(&self, later: &Rule, hosts: &[HostPattern]) -> bool {
-        let minds_case = || self.path.has_text() || self.conditions.compare_values();
+        let in_body = self.body_conditions();
+        let minds_case = || self.path.has_text() || self.conditions.compare_values() || !in_body.is_empty();
+        let is_demanded =
+            |own: &BodyCondition| later.body_conditions().iter().any(|theirs| own.covers(theirs));
         let path = match self.fold_case {
             true => self.path.covers_with(&later.path, true),
             false => self.path.covers(&later.path) && !(later.fold_case && minds_case()),
         };
-        path && self.conditions.cover_hosts(hosts) && self.conditions.cover_fields(&later.conditions)
+        path && self.conditions.cover_hosts(hosts)
+            && self.conditions.cover_fields(&later.conditions)
+            && in_body.iter().all(is_demanded)
+    }
+
+    /// A method that `later` makes a write by its own `safe_methods`, and that this rule takes before it, as a read.
+    pub(crate) fn hidden_write<'m>(&self, later: &Rule, safe_methods: &[&'m str]) -> Option<&'m str> {
+        let is_hidden = |method: &&str| {
+            self.is_safe(method, |_| true)
+                && !later.is_safe(method, |_| true)
+                && later.takes_write(Some(method))
+        };
+        let method = safe_methods.iter().copied().find(is_hidden)?;
+        (self.takes_reads() && self.covers_place(later, &later.conditions.hosts)).then_some(method)
     }
 
     /// The earlier rules that take all writes of this one together, each some methods or hosts.
@@ -28,7 +45,7 @@ impl Rule {
         let writes: Vec<Option<&str>> = match &self.methods {
             Some(methods) => methods
                 .iter()
-                .filter(|m| !is_safe(m))
+                .filter(|m| !self.is_safe(m, &is_safe))
                 .map(|m| Some(&**m))
                 .collect(),
             None => vec![None],

@@ -3,16 +3,18 @@
 //! The earlier rules only give names. The present rules decide everything else: which clients may write, which
 //! methods are writes, and which paths are accepted.
 
-use std::iter::repeat;
+use std::collections::HashMap;
 
 use super::claims::deny;
+use super::content::Content;
 use super::path::{self, Segments};
 use super::request::{Asked, Request};
 use super::special_fields::SpecialFields;
+use super::template::NoNames;
 use super::{Paths, Rule, RuleSet};
 use crate::base::{Reason, Token};
 use crate::decide::rules::Scratch;
-use crate::decide::rules::verdict::{FormerClaim, Objection};
+use crate::decide::rules::verdict::{Fault, FormerClaim, Objection};
 
 impl RuleSet {
     /// Adds the earlier names of the request's own path and of its second paths. The scratch has the claims
@@ -23,7 +25,10 @@ impl RuleSet {
         asked: &Asked<'_>,
         scratch: &mut Scratch,
     ) -> Result<(), Objection> {
-        let ambiguous = |Ambiguous| deny(Reason::AmbiguousPath, AMBIGUOUS, Some(rule));
+        let ambiguous = |unknown| match unknown {
+            UnknownNames::Ambiguous => deny(Reason::AmbiguousPath, AMBIGUOUS, Some(rule)),
+            UnknownNames::NeedsBody => Objection::new(Fault::NeedsBody, Some(rule)),
+        };
         for earlier in self.former.iter() {
             let mut then = Vec::new();
             let named = earlier.name_path(asked, &scratch.segments, None, &mut then);
@@ -36,8 +41,7 @@ impl RuleSet {
                 }
             }
             if asked.locks.has_list() {
-                let token = rule.token_of(asked, scratch);
-                then.iter_mut().for_each(|old| old.token = token);
+                rule.lend_tokens(asked, scratch, &mut then);
             }
             scratch
                 .claims
@@ -61,7 +65,7 @@ impl RuleSet {
             .iter()
             .filter(|earlier| !earlier.former.reads_like(&self.former))
         {
-            let (path, mut asked) = self.ask(request, &SpecialFields::of(request.fields));
+            let (path, mut asked) = self.ask(request, &SpecialFields::of(request.fields), Content::Unread);
             let located = match &earlier.former.s3 {
                 Some(domains) => domains.locate(request.host, path, &mut segments),
                 None => path::read(path, Paths::Lenient, &mut segments)
@@ -95,11 +99,18 @@ impl RuleSet {
         segments: &Segments,
         field: Option<&str>,
         claims: &mut Vec<FormerClaim>,
-    ) -> Result<(), Ambiguous> {
-        let found = match self.find(asked, segments) {
+    ) -> Result<(), UnknownNames> {
+        let found = match self
+            .find(asked, segments)
+            .map_err(|worded| worded.objection.fault)
+        {
+            Ok(found) => found,
+            Err(Fault::NeedsBody) => return Err(UnknownNames::NeedsBody),
+            // These rules have refused such a request, so it had no name.
+            Err(Fault::Invalid(..)) if !matches!(asked.content, Content::OverLimit) => None,
             // A listing of S3 can span several of the earlier resources.
             Err(_) if !asked.write && segments.tail.is_some() => None,
-            found => found.map_err(|_| Ambiguous)?,
+            Err(_) => return Err(UnknownNames::Ambiguous),
         };
         let Some(rule) = found.filter(|rule| rule.enforces()) else {
             return Ok(());
@@ -109,43 +120,60 @@ impl RuleSet {
         let field = field.and_then(|field| known.find(|known| known.eq_ignore_ascii_case(field)));
         let fences = rule.fences.iter().enumerate();
         let fences = fences.filter(|(_, fence)| fence.path_from.as_deref() == field);
-        for ((index, fence), reading) in
-            fences.flat_map(|one| repeat(one).zip(one.1.resource.readings(asked)))
-        {
-            let mut name = String::new();
-            match fence.resource.fill(&reading, segments, rule.fold_case, &mut name) {
-                Ok(()) => claims.push(FormerClaim {
-                    resource: name,
-                    token: fence.token.look(&asked.request).token(fence.format),
-                    fence: index,
-                    format: fence.format,
-                    max_step: fence.max_step,
-                }),
-                Err((Reason::AmbiguousPath, _)) if asked.write || segments.tail.is_none() => {
-                    return Err(Ambiguous);
+        for (index, fence) in fences {
+            let names = match fence.resource.names(asked, segments, rule.fold_case) {
+                Ok(names) => names,
+                Err(NoNames::Part((Reason::AmbiguousPath, _))) if asked.write || segments.tail.is_none() => {
+                    return Err(UnknownNames::Ambiguous);
                 }
                 // The name needs a field that clients don't have to send any more.
-                Err(_) => {}
-            }
+                Err(_) => continue,
+            };
+            let token = fence.token.look(&asked.request).token(fence.format);
+            claims.extend(names.into_iter().map(|resource| FormerClaim {
+                resource,
+                token,
+                fence: index,
+                format: fence.format,
+                max_step: fence.max_step,
+            }));
         }
         Ok(())
     }
 }
 
 impl Rule {
-    /// The token that was chosen for the path in the scratch. Other objects of the request can have others.
-    fn token_of(&self, asked: &Asked<'_>, scratch: &Scratch) -> Option<Token> {
-        let (fence, mut name) = (self.fences.first()?, String::new());
-        fence
-            .resource
-            .fill(asked, &scratch.segments, self.fold_case, &mut name)
-            .ok()?;
-        scratch.claims().find(|claim| claim.resource == name)?.token
+    /// Gives the earlier names the tokens that were chosen from a list for the path in the scratch. In a batch, each id
+    /// keeps its token. If the ids don't correspond, the lowest token counts for all.
+    fn lend_tokens(&self, asked: &Asked<'_>, scratch: &Scratch, earlier: &mut [FormerClaim]) {
+        let tokens = self.tokens_by_name(asked, scratch).unwrap_or_default();
+        let lowest = tokens.iter().copied().min().flatten();
+        for of_fence in earlier.chunk_by_mut(|one, next| one.fence == next.fence) {
+            let corresponds = of_fence.len() == tokens.len();
+            for (index, old) in of_fence.iter_mut().enumerate() {
+                old.token = if corresponds { tokens[index] } else { lowest };
+            }
+        }
+    }
+
+    /// The token for each name of the first fence. Other objects of the request can have others.
+    fn tokens_by_name(&self, asked: &Asked<'_>, scratch: &Scratch) -> Option<Vec<Option<Token>>> {
+        let template = &self.fences.first()?.resource;
+        let names = template.names(asked, &scratch.segments, self.fold_case).ok()?;
+        let chosen: HashMap<_, _> = scratch
+            .claims()
+            .map(|claim| (claim.resource, claim.token))
+            .collect();
+        Some(names.iter().map(|name| *chosen.get(&**name)?).collect())
     }
 }
 
-/// The request could have had more than one earlier name.
-struct Ambiguous;
+/// Why nobody can tell the earlier names of a request.
+enum UnknownNames {
+    /// It could have had more than one.
+    Ambiguous,
+    NeedsBody,
+}
 
 const AMBIGUOUS: &str = "the rules from before the reload can read this request in two ways; it is refused until \
     `fencegate reload --forget-old-names`";

@@ -2,6 +2,7 @@
 
 use httparse::Header;
 
+use super::content::Content;
 use super::query::Plus;
 use crate::decide::rules::{Locks, Sender};
 
@@ -25,7 +26,11 @@ pub struct Request<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Asked<'a> {
     pub(super) request: Request<'a>,
+    /// Whether it is a write under the listener's `safe_methods`.
+    pub(super) is_listeners_write: bool,
+    /// The same under those of its rule, once that is found.
     pub(super) write: bool,
+    pub(super) content: Content<'a>,
     /// The query that follows this path.
     pub(super) query: Option<&'a str>,
     /// How a `+` is read where the query names a resource.

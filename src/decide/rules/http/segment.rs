@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::slice;
 
+use super::id_type::IdType;
 use super::mixed::Mixed;
 use crate::decide::rules::fold::{folded, folds_to_same};
 use crate::decide::rules::pieces::{no_border, quoted};
@@ -17,8 +18,13 @@ pub(super) enum Segment {
 }
 
 impl Segment {
-    /// Reads the text between two slashes. Also returns whether it has `{*rest}`.
-    pub(super) fn read(part: &str, is_last: bool) -> Result<(Segment, bool), String> {
+    /// Reads the text between two slashes, and adds its captures with a type to `types`. Also returns whether it has
+    /// `{*rest}`.
+    pub(super) fn read<'p>(
+        part: &'p str,
+        is_last: bool,
+        types: &mut Vec<(&'p str, IdType)>,
+    ) -> Result<(Segment, bool), String> {
         if part.is_empty() && is_last {
             return Err(
                 "a trailing slash is ignored when paths are matched; leave it out of the pattern".into(),
@@ -29,7 +35,7 @@ impl Segment {
                 "{part} is not a pattern here: {{name}} takes one segment, {{*rest}} the rest"
             ));
         }
-        let (texts, names) = split(part)?;
+        let (texts, names) = split(part, types)?;
         let rest = names.iter().find(|name| name.starts_with('*'));
         match rest {
             Some(name) if !is_last => Err(format!(
@@ -124,7 +130,10 @@ pub(super) fn same(literal: &str, found: &str, fold_case: bool) -> bool {
 }
 
 /// The fixed texts of a segment, and what stands in the braces between them.
-fn split(part: &str) -> Result<(Vec<String>, Vec<&str>), String> {
+fn split<'p>(
+    part: &'p str,
+    types: &mut Vec<(&'p str, IdType)>,
+) -> Result<(Vec<String>, Vec<&'p str>), String> {
     let (mut texts, mut names) = (vec![String::new()], Vec::<&str>::new());
     let mut rest = part;
     while !rest.is_empty() {
@@ -133,7 +142,10 @@ fn split(part: &str) -> Result<(Vec<String>, Vec<&str>), String> {
             check_characters(text, &['\\'])?;
             last.push_str(text);
             rest = after;
-        } else if let Some((name, after)) = rest.strip_prefix('{').and_then(|inside| inside.split_once('}')) {
+        } else if let Some((inside, after)) = rest.strip_prefix('{').and_then(|inside| inside.split_once('}'))
+        {
+            let (name, id_type) = split_type(inside)?;
+            types.extend(id_type.map(|id_type| (name, id_type)));
             check_capture_name(name.strip_prefix('*').unwrap_or(name))?;
             if let Some(first) = names.last().filter(|_| last.is_empty()) {
                 return Err(no_border(first, name));
@@ -151,7 +163,23 @@ fn split(part: &str) -> Result<(Vec<String>, Vec<&str>), String> {
     Ok((texts, names))
 }
 
-fn check_capture_name(name: &str) -> Result<(), String> {
+/// Takes `id:int` apart.
+fn split_type(inside: &str) -> Result<(&str, Option<IdType>), String> {
+    let Some((name, word)) = inside.split_once(':') else {
+        return Ok((inside, None));
+    };
+    match IdType::named(word.trim()) {
+        Some(_) if name.starts_with('*') => Err(format!(
+            "{{{name}}} can take several segments, so it can't have a type"
+        )),
+        Some(id_type) => Ok((name, Some(id_type))),
+        None => Err(format!(
+            "{{{inside}}} is not a capture: the types are int and uuid, as in {{id:int}}"
+        )),
+    }
+}
+
+pub(crate) fn check_capture_name(name: &str) -> Result<(), String> {
     let sound = name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
         && name
             .chars()

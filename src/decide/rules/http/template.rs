@@ -1,7 +1,7 @@
 //! Templates for the names of resources, such as `bucket/{bucket}`.
 //!
-//! A template has fixed texts, and between them parts of the request: captures of the path, `{host}`,
-//! `{header.NAME}` and `{query.NAME}`. A capture of one segment never has a slash, so a slash between two
+//! A template has fixed texts, and between them parts of the request: captures of the path, the rule's named
+//! captures, `{host}`, `{header.NAME}` and `{query.NAME}`. A capture of one segment never has a slash, so a slash between two
 //! such captures keeps names apart. Other parts can have any text. Then two resources can get the same name
 //! and share a fence, which refuses too many writes, never too few. But one resource must never get two
 //! names. Therefore requests are refused here if backends could read them in different ways. Only a `+` in the query
@@ -11,7 +11,10 @@ use std::borrow::Cow;
 
 use httparse::Header;
 
+use super::capture::NamedCapture;
+use super::content::InvalidValue;
 use super::host::{self, Host};
+use super::ids::{Combination, Ids};
 use super::path::Segments;
 use super::pattern::{Capture, Pattern};
 use super::query::{Plus, decode, same_key};
@@ -27,12 +30,16 @@ use crate::decide::rules::shape::{Shape, ShapePart};
 pub struct Template {
     text: Box<str>,
     parts: Box<[Part]>,
+    /// Those of the rule's named captures that it uses.
+    captures: Box<[NamedCapture]>,
 }
 
 #[derive(Clone, Debug)]
 enum Part {
     Text(Box<str>),
     Capture(Capture),
+    /// The named capture with this index.
+    Named(usize),
     Host,
     Header(Box<str>),
     Query(Box<str>),
@@ -41,20 +48,50 @@ enum Part {
 /// Why a resource could not be named.
 pub(super) type Unnamed = (Reason, &'static str);
 
+/// Why the names of a request are not known.
+pub(super) enum NoNames {
+    Capture(InvalidValue),
+    Part(Unnamed),
+}
+
 impl Template {
     /// Reads a template for the captures of `pattern`.
     ///
     /// # Errors
     /// What is wrong, and how to write it.
     pub fn parse(text: &str, pattern: &Pattern) -> Result<Template, String> {
-        let parts = split(text)?.into_iter().map(|piece| match piece {
+        Template::parse_with(text, pattern, &[])
+    }
+
+    /// The same for a rule with named captures.
+    pub(crate) fn parse_with(
+        text: &str,
+        pattern: &Pattern,
+        named: &[NamedCapture],
+    ) -> Result<Template, String> {
+        let pieces = split(text)?;
+        let is_used = |capture: &&NamedCapture| {
+            let mut pieces = pieces.iter();
+            pieces.any(|piece| matches!(piece, Piece::Hole(name) if **name == *capture.name))
+        };
+        let captures: Box<[_]> = named.iter().filter(is_used).cloned().collect();
+        let parts = pieces.iter().map(|piece| match *piece {
             Piece::Text(text) => Ok(Part::Text(text.into())),
-            Piece::Hole(name) => read_source(name, pattern),
+            Piece::Hole(name) => match captures.iter().position(|capture| *capture.name == *name) {
+                Some(index) => Ok(Part::Named(index)),
+                None => read_source(name, pattern),
+            },
         });
         Ok(Template {
             text: text.into(),
             parts: parts.collect::<Result<_, _>>()?,
+            captures,
         })
+    }
+
+    #[inline]
+    pub(super) fn captures(&self) -> &[NamedCapture] {
+        &self.captures
     }
 
     /// Whether the request's host is a part of the name.
@@ -74,9 +111,16 @@ impl Template {
         let parts = self.parts.iter().map(|part| match part {
             Part::Text(text) => ShapePart::Text(text.clone()),
             Part::Capture(Capture { rest: false, .. }) | Part::Host => ShapePart::Segment,
-            Part::Capture(_) | Part::Header(_) | Part::Query(_) => ShapePart::Any,
+            Part::Named(index) if self.captures[*index].id_type.is_some() => ShapePart::Segment,
+            Part::Capture(_) | Part::Named(_) | Part::Header(_) | Part::Query(_) => ShapePart::Any,
         });
-        Shape::new(&self.text, parts)
+        let mut shape = Shape::new(&self.text, parts);
+        shape.has_type = self.parts.iter().any(|part| match part {
+            Part::Capture(capture) => capture.id_type.is_some(),
+            Part::Named(index) => self.captures[*index].id_type.is_some(),
+            Part::Text(_) | Part::Host | Part::Header(_) | Part::Query(_) => false,
+        });
+        shape
     }
 
     /// Whether the value of this header field is a part of the resource's name.
@@ -86,10 +130,11 @@ impl Template {
 
     /// The header fields whose values are parts of the resource's name.
     pub(super) fn headers(&self) -> impl Iterator<Item = &str> {
-        self.parts.iter().filter_map(|part| match part {
+        let own = self.parts.iter().filter_map(|part| match part {
             Part::Header(header) => Some(&**header),
             _ => None,
-        })
+        });
+        own.chain(self.captures.iter().flat_map(NamedCapture::headers))
     }
 
     /// Whether so many segments of a path give the whole name.
@@ -107,11 +152,33 @@ impl Template {
         std::iter::once(*asked).chain(has_two.then_some(Asked { plus, ..*asked }))
     }
 
+    /// All names that the request has. Each allocates, so this is not for a request's usual way.
+    pub(super) fn names(
+        &self,
+        asked: &Asked<'_>,
+        segments: &Segments,
+        fold_case: bool,
+    ) -> Result<Vec<String>, NoNames> {
+        let mut names = Vec::new();
+        for ids in Ids::of(&self.captures, asked)
+            .map_err(NoNames::Capture)?
+            .combinations()
+        {
+            for reading in self.readings(asked) {
+                let mut name = String::new();
+                let filled = self.fill(&reading, (segments, ids), fold_case, &mut name);
+                filled.map_err(NoNames::Part)?;
+                names.push(name);
+            }
+        }
+        Ok(names)
+    }
+
     /// Appends the resource's name to `into`. After an error, `into` can have a part of the name.
     pub(super) fn fill(
         &self,
         asked: &Asked<'_>,
-        segments: &Segments,
+        (segments, ids): (&Segments, Combination<'_>),
         fold_case: bool,
         into: &mut String,
     ) -> Result<(), Unnamed> {
@@ -120,10 +187,15 @@ impl Template {
         for part in &self.parts {
             match part {
                 Part::Text(text) => into.push_str(text),
+                Part::Capture(capture) if capture.id_type.is_some() => {
+                    let id = capture.id_in(segments_of(capture, segments)?, fold_case);
+                    into.push_str(&id.ok_or(bad("a segment that names the resource has another type"))?);
+                }
                 Part::Capture(capture) if capture.is_whole() => {
                     into.push_str(segments_of(capture, segments)?)
                 }
                 Part::Capture(capture) => into.push_str(&part_of(capture, segments, fold_case)?),
+                Part::Named(index) => into.push_str(ids.id(*index).ok_or(bad("an id is missing"))?),
                 Part::Host => host(asked.request.host, fields)?.push(into),
                 Part::Header(name) => into.push_str(header_value(fields, name)?),
                 Part::Query(name) => {
@@ -157,11 +229,19 @@ fn read_source(name: &str, pattern: &Pattern) -> Result<Part, String> {
         }
         return Ok(Part::Query(query.into()));
     }
+    if let Some((name, _)) = name
+        .split_once(':')
+        .filter(|(name, _)| pattern.find_capture(name).is_some())
+    {
+        return Err(format!(
+            "a type belongs in the rule's path; here, write {{{name}}}"
+        ));
+    }
     let plain = name.strip_prefix('*').unwrap_or(name);
     match pattern.find_capture(plain) {
         Some(capture) => Ok(Part::Capture(capture)),
         None => Err(format!(
-            "{{{name}}} is not in the rule's path: {}; {{host}}, {{header.NAME}} and {{query.NAME}} may also be used",
+            "{{{name}}} is not in the rule's path: {}; {{host}}, {{header.NAME}} and {{query.NAME}} may also be used, and the names under the rule's key captures",
             list_captures(pattern.as_str(), pattern.captures())
         )),
     }
@@ -229,7 +309,7 @@ fn host<'a>(host: &'a str, fields: &[Header<'_>]) -> Result<Host<'a>, Unnamed> {
 
 /// The value of the only header field with this name. Fields count too if some backend could take their names
 /// for this one.
-fn header_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a str, Unnamed> {
+pub(super) fn header_value<'a>(fields: &[Header<'a>], name: &str) -> Result<&'a str, Unnamed> {
     let alike = || fields.iter().filter(|field| same_variable(field.name, name));
     let field = alike()
         .find(|field| field.name.eq_ignore_ascii_case(name))
@@ -271,7 +351,7 @@ fn query_value<'a>(query: &'a str, name: &str, plus: Plus) -> Result<Cow<'a, str
 }
 
 /// Refuses a value that a backend could read as another name.
-fn check_value(value: &str) -> Result<(), Unnamed> {
+pub(super) fn check_value(value: &str) -> Result<(), Unnamed> {
     if value.is_empty() {
         return Err(bad("a field that names the resource is empty"));
     }

@@ -3,7 +3,6 @@
 use super::path::Segments;
 use super::request::{Asked, Request, Tried, split_target};
 use super::special_fields::TOKENS;
-use super::why::why;
 use super::{Rule, RuleSet};
 use crate::base::field::same_variable;
 use crate::decide::rules::Scratch;
@@ -68,7 +67,7 @@ impl RuleSet {
                 subject,
                 rule,
                 distance,
-                why(rule, rule.try_on(asked, path), &asked.request),
+                rule.fit_in_words(&rule.fit(asked, path), asked, path),
             ),
             None => Miss::without_rule(subject),
         }

@@ -47,6 +47,8 @@ pub(crate) struct Segments {
     pub(crate) firm: SmallVec<[Range<usize>; 12]>,
     /// What follows the firm segments. A strict path has no tail.
     pub(crate) tail: Option<Tail>,
+    /// The places in `text` of the characters that were percent-encoded without need.
+    pub(crate) escaped: Vec<usize>,
     /// It is a bucket and a key of S3.
     pub(crate) is_key: bool,
     pub(crate) backslashes: Backslashes,
@@ -91,6 +93,7 @@ impl Segments {
     pub(crate) fn leave_unread(&mut self, path: &str) {
         path.clone_into(&mut self.text);
         self.firm.clear();
+        self.escaped.clear();
         self.tail = Some(Tail {
             least: 0,
             most: path.len(),
@@ -105,6 +108,7 @@ impl Segments {
 pub(crate) fn read(path: &str, paths: Paths, into: &mut Segments) -> Result<(), &'static str> {
     into.firm.clear();
     into.text.clear();
+    into.escaped.clear();
     (into.tail, into.is_key) = (None, false);
     if !path.starts_with('/') {
         return Err("the target is not a path that starts with a slash");
@@ -122,6 +126,22 @@ pub(crate) fn read(path: &str, paths: Paths, into: &mut Segments) -> Result<(), 
     }
     into.tail = Some(read_tail(tail, &mut into.decoded)?);
     read_firm(firm, into)
+}
+
+/// [`read`] for a store that takes `%2F` for a character of its segment. It stays encoded, in capitals.
+///
+/// # Errors
+/// As for [`read`]. Dots between encoded slashes are refused too, because a store may make a file's path of the segment.
+pub(crate) fn read_with_kept_slashes(
+    path: &str,
+    paths: Paths,
+    into: &mut Segments,
+) -> Result<(), &'static str> {
+    if !path.as_bytes().windows(3).any(is_encoded_slash) {
+        return read(path, paths, into);
+    }
+    read_tail(path, &mut into.decoded)?;
+    read(&path.replace("%2F", "%252F").replace("%2f", "%252F"), paths, into)
 }
 
 /// Where the first segment starts that is empty or has an encoded slash. A trailing slash starts no segment.
@@ -143,6 +163,9 @@ fn read_firm(path: &str, into: &mut Segments) -> Result<(), &'static str> {
         decode(path, false, &mut into.decoded)?;
         into.text
             .push_str(std::str::from_utf8(&into.decoded).map_err(|_| NOT_UTF8)?);
+        let bytes = percent_decoded(path).flatten().enumerate();
+        let escaped = bytes.filter(|(_, (byte, is_encoded))| *is_encoded && needs_no_encoding(*byte));
+        into.escaped.extend(escaped.map(|(at, _)| at));
     }
     let bytes = into.text.as_bytes();
     let mut start = 1;
@@ -155,6 +178,11 @@ fn read_firm(path: &str, into: &mut Segments) -> Result<(), &'static str> {
         start = end + 1;
     }
     Ok(())
+}
+
+/// Whether a segment can have this character as it is (RFC 3986, 3.3).
+fn needs_no_encoding(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@".contains(&byte)
 }
 
 fn read_tail(tail: &str, decoded: &mut Vec<u8>) -> Result<Tail, &'static str> {
@@ -212,7 +240,9 @@ pub(crate) const NOT_UTF8: &str = "the path does not decode to UTF-8";
 
 fn check_byte(byte: u8, encoded: bool) -> Result<(), &'static str> {
     match (byte, encoded) {
-        (b'/', true) => Err("the path has an encoded slash (%2F)"),
+        (b'/', true) => Err(
+            "the path has an encoded slash (%2F); if the store keeps it inside a name, set encoded_slashes: keep",
+        ),
         (b'\\', _) => Err("the path has a backslash"),
         (b'#' | b'?' | b' ', false) => Err("the path has a character that must be encoded"),
         (0..=0x1f | 0x7f, _) => Err("the path has a control character"),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Claims, Merged, Objection, Observer, Verdict, most_severe};
+use super::{Claims, Fault, Merged, Objection, Observer, Verdict, most_severe};
 use crate::base::Token;
 use crate::decide::rules::Mode;
 
@@ -32,10 +32,17 @@ impl Claims {
         }
     }
 
-    /// An objection in words, with the names of the locks if it is about them.
+    /// Whether the request has to be judged again with its body.
+    #[inline]
+    pub(crate) fn needs_body(&self) -> bool {
+        self.refusal
+            .is_some_and(|objection| objection.fault == Fault::NeedsBody)
+    }
+
+    /// An objection in words, with the parts of the request that it is about.
     pub(crate) fn detail(&self, objection: Objection) -> &str {
-        let foreign = self.foreign_writes.iter().find(|(noted, _)| *noted == objection);
-        foreign.map_or(objection.detail(), |(_, why)| why)
+        let worded = self.words.iter().find(|(noted, _)| *noted == objection);
+        worded.map_or(objection.detail(), |(_, words)| words)
     }
 
     /// Whether a read passes without a comparison, because the client's tokens come from other locks.

@@ -1,5 +1,7 @@
 //! Claims the names that earlier rules gave to a request which one rule takes. `rules/former.rs` says why.
 
+use std::collections::HashSet;
+
 use super::{Claims, Extracted};
 use crate::base::{Token, TokenFormat};
 use crate::decide::rules::{Locks, RuleTerms, Sender};
@@ -24,15 +26,24 @@ impl Claims {
         from: &Sender<'_>,
         earlier: &[FormerClaim],
     ) {
+        let mut unclaimed: HashSet<&str> = earlier.iter().map(|old| &*old.resource).collect();
+        // Only a new name can replace one. The token of a fence that has stayed comes from another lock.
+        let mut successors: Vec<_> = self
+            .all()
+            .filter(|new| !unclaimed.contains(new.resource))
+            .map(|new| new.named(""))
+            .collect();
+        successors.dedup_by_key(|new| (new.fence, new.format));
+        for claim in self.all() {
+            unclaimed.remove(claim.resource);
+        }
         for old in earlier {
-            if self.all().any(|claim| claim.resource == old.resource) {
+            if !unclaimed.remove(&*old.resource) {
                 continue;
             }
-            // Only a new name can replace it. The token of a fence that has stayed comes from another lock.
-            let successor = self
-                .all()
+            let successor = successors
+                .iter()
                 .filter(|new| new.format.same_kind(old.format))
-                .filter(|new| earlier.iter().all(|other| other.resource != new.resource))
                 .min_by_key(|new| new.fence != old.fence);
             let (token, fence, max_step) = match successor {
                 Some(new) => (old.token.or(new.token), new.fence, new.max_step),

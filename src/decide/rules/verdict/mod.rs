@@ -21,7 +21,7 @@ pub(crate) use self::merged::Merged;
 pub use self::merged::RESOURCES_MAX;
 use self::merged::{Full, Resources, Terms};
 pub use self::objection::TOO_MANY_RESOURCES;
-pub(crate) use self::objection::{Fault, Objection};
+pub(crate) use self::objection::{Fault, Objection, Worded};
 use super::named::Choice;
 use super::sent::Found;
 use super::{Action, Locks, Missing, Mode, Policy, Reads, RuleTerms, Sender, Unmatched};
@@ -56,6 +56,22 @@ pub(crate) struct Extracted<'a> {
     pub(crate) from: &'a Sender<'a>,
 }
 
+impl Extracted<'_> {
+    /// Whether it is a read without a token. That claims nothing, and so needs no name.
+    #[inline]
+    pub(super) fn is_plain_read(&self) -> bool {
+        !self.write && self.token == Ok(None) && !self.locks.has_list()
+    }
+
+    /// Whether `required` decides about it. A write that is refused for its token gets that reason.
+    fn needs_lock_name(&self) -> bool {
+        self.write
+            && self
+                .token
+                .is_ok_and(|token| token.is_some() || self.rule.missing != Missing::Deny)
+    }
+}
+
 /// A rule that only observes, and what it has found.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Observer {
@@ -76,8 +92,8 @@ pub(crate) struct Claims {
     rule: Option<usize>,
     /// The shortest `drain_timeout` of the rules that enforce and have a claim.
     drain_timeout: Option<Duration>,
-    /// The words for the gravest [`Fault::WrongLock`] of the rules that enforce, and of each observer.
-    foreign_writes: Vec<(Objection, String)>,
+    /// The texts of the objections that name a part of the request. Of equal objections, the first one counts.
+    words: Vec<(Objection, String)>,
     /// A read passes without a claim, because the client's tokens come from other locks.
     has_foreign_read: bool,
     /// The claims on some resource contradict each other.
@@ -95,7 +111,7 @@ impl Claims {
     pub(crate) fn clear(&mut self) {
         self.resources.clear();
         self.observers.clear();
-        self.foreign_writes.clear();
+        self.words.clear();
         (self.has_foreign_read, self.lacks_token, self.meets_passing_rule) = (false, false, false);
         (self.refusal, self.rule, self.drain_timeout) = (None, None, None);
         self.writes_exempt = false;
@@ -195,6 +211,19 @@ impl Claims {
         *before = most_severe(&self.resources, before.iter().copied().chain([objection]));
     }
 
+    pub(super) fn object_in_words(&mut self, worded: Worded) {
+        let objection = self.note_words(worded);
+        self.object(objection);
+    }
+
+    /// Keeps the text for an objection that the caller is going to raise.
+    #[cold]
+    pub(super) fn note_words(&mut self, worded: Worded) -> Objection {
+        self.words
+            .extend(worded.words.map(|words| (worded.objection, words)));
+        worded.objection
+    }
+
     /// Forgets the rules that only observe, and their claims.
     pub(crate) fn forget_observers(&mut self) {
         let all = std::mem::take(self);
@@ -237,7 +266,7 @@ impl Claims {
         name: impl FnOnce(&mut String) -> Result<(), Fault>,
     ) {
         let rule = claim.rule;
-        if !claim.write && claim.token == Ok(None) && !claim.locks.has_list() {
+        if claim.is_plain_read() {
             return;
         }
         let start = self.resources.begin_name();
@@ -249,6 +278,12 @@ impl Claims {
             return self.add_named(claim, is_former, false, start);
         }
         let resource = &self.resources.names()[start..];
+        if claim.locks.names_none() {
+            return match claim.locks.guards.is_required_for(resource) && claim.needs_lock_name() {
+                true => self.add_foreign_write(claim, start),
+                false => self.add_named(claim, is_former, false, start),
+            };
+        }
         match claim.locks.choose(resource, claim.token, claim.format) {
             Choice::Token(token) if claim.write || token != Ok(None) => {
                 let is_own_read = !claim.write && claim.locks.guards.of(resource).is_some();
@@ -278,9 +313,9 @@ impl Claims {
             && let Some((resource, _)) = self.resources.get(index)
         {
             let others = |(other, _): &(Objection, String)| other.observer() != objection.observer();
-            self.foreign_writes.retain(others);
+            self.words.retain(others);
             let why = claim.locks.why_foreign(resource);
-            self.foreign_writes.push((objection, why));
+            self.words.push((objection, why));
         }
     }
 

@@ -15,6 +15,13 @@ pub(crate) struct Objection {
     mode: Mode,
 }
 
+/// An objection, perhaps with a text that names a part of the request.
+#[derive(Clone, Debug)]
+pub(crate) struct Worded {
+    pub(crate) objection: Objection,
+    pub(super) words: Option<String>,
+}
+
 /// What is wrong with a request. The texts are for people: no decision reads them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Fault {
@@ -24,6 +31,10 @@ pub(crate) enum Fault {
     Uncertain(Reason, &'static str),
     /// The rule is certain, but can't read the request or name its resource.
     Unreadable(Reason, &'static str),
+    /// The same for a type, a capture or a body. Whatever the reason is, a rule that only observes lets the request pass.
+    Invalid(Reason, &'static str),
+    /// A rule has to see the body. The caller reads it, and asks again.
+    NeedsBody,
     /// No rule takes the request, and `unmatched` denies it.
     Unmatched { write: bool, detail: &'static str },
     /// The rule has `action: deny`.
@@ -54,6 +65,14 @@ impl Objection {
         }
     }
 
+    /// Gives it a text in place of the fault's own.
+    pub(crate) fn with_words(self, words: String) -> Box<Worded> {
+        Box::new(Worded {
+            objection: self,
+            words: Some(words),
+        })
+    }
+
     /// An objection of one fence of a rule to the claim with this index.
     pub(super) fn to_claim(
         fault: Fault,
@@ -77,8 +96,9 @@ impl Objection {
             Fault::Uncertain(..) | Fault::Unreadable(Reason::AmbiguousPath | Reason::MethodOverride, _) => {
                 true
             }
-            Fault::Excluded | Fault::Unmatched { .. } | Fault::TooMany => true,
+            Fault::Excluded | Fault::NeedsBody | Fault::Unmatched { .. } | Fault::TooMany => true,
             Fault::Unreadable(..)
+            | Fault::Invalid(..)
             | Fault::Denied(_)
             | Fault::Malformed(_)
             | Fault::Missing
@@ -105,7 +125,13 @@ impl Objection {
                 Reason::NotAllowed,
                 "the rule's allow does not include this client",
             ),
-            Fault::Uncertain(reason, detail) | Fault::Unreadable(reason, detail) => (reason, detail),
+            Fault::Uncertain(reason, detail)
+            | Fault::Unreadable(reason, detail)
+            | Fault::Invalid(reason, detail) => (reason, detail),
+            Fault::NeedsBody => (
+                Reason::BadRequest,
+                "the rule reads the body, which it has not got",
+            ),
             Fault::Unmatched { write: true, detail } => (Reason::UnmatchedWrite, detail),
             Fault::Unmatched { write: false, detail } | Fault::Denied(detail) => (Reason::NotAllowed, detail),
             Fault::TooMany => (Reason::BadRequest, TOO_MANY_RESOURCES),
@@ -128,8 +154,10 @@ impl Objection {
     pub(super) fn rank(&self) -> impl Ord + use<> {
         let class = match self.fault {
             Fault::Excluded => 0,
+            // With the body, another rule may take the request.
+            Fault::NeedsBody => return (0, Some(usize::MAX), 0, false),
             // A protocol finds these in the order of its own checks, and the first one counts.
-            Fault::Uncertain(..) | Fault::Unreadable(..) => return (1, None, 0, false),
+            Fault::Uncertain(..) | Fault::Unreadable(..) | Fault::Invalid(..) => return (1, None, 0, false),
             Fault::Unmatched { write: true, .. } => 2,
             Fault::Unmatched { write: false, .. } => 3,
             Fault::Denied(_) => 4,
@@ -140,6 +168,21 @@ impl Objection {
             Fault::MayNotPresent => 8,
         };
         (class, self.rule, self.fence, matches!(self.fault, Fault::Missing))
+    }
+}
+
+impl From<Objection> for Box<Worded> {
+    fn from(objection: Objection) -> Box<Worded> {
+        Box::new(Worded {
+            objection,
+            words: None,
+        })
+    }
+}
+
+impl From<Box<Worded>> for Objection {
+    fn from(worded: Box<Worded>) -> Objection {
+        worded.objection
     }
 }
 

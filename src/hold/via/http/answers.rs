@@ -14,7 +14,7 @@ use crate::report::{Refusal, RefusalKind};
 use crate::wire::http1::{
     BodyReader, Framing, HeaderStorage, Piece, parse_response, write_chunk, write_last_chunk,
 };
-use crate::wire::report::{FENCING_FIELD, Fencing, LOGIN_FIELD, NO_LOGIN};
+use crate::wire::report::{ACCESS_FIELD, Access, FENCING_FIELD, Fencing, LOGIN_FIELD, NO_LOGIN};
 
 pub(super) async fn forward(
     answers: &mut OneWay,
@@ -58,6 +58,7 @@ pub(super) async fn forward(
 fn take_request(head: &Head, status: u16, session: &Session<'_, Note>) -> Option<Note> {
     let port = session.port;
     report_fencing(head, status, session);
+    report_access(head, session);
     let outcome = match outcome(head, status, port) {
         Outcome::Done if session.judged(Connection::is_oldest_incomplete) == Some(true) => {
             Outcome::Failed(Failure::new(
@@ -104,6 +105,20 @@ fn report_fencing(head: &Head, status: u16, session: &Session<'_, Note>) {
     }
     if fencing == Some(Fencing::Exempt) {
         session.report(Event::Exempt);
+    }
+}
+
+/// Only an answer of the gate's rules can say whether the request is a write.
+fn report_access(head: &Head, session: &Session<'_, Note>) {
+    let told = head.field(ACCESS_FIELD).and_then(Access::named);
+    if head
+        .field(FENCING_FIELD)
+        .or(head.field("fencegate-reason"))
+        .is_some()
+        && let Some(Some(assumption)) = session.first_note(|note| note.assumption.take())
+        && let Some(correction) = assumption.correct(told, session.port)
+    {
+        session.report(correction);
     }
 }
 

@@ -45,9 +45,9 @@ pub(super) fn effect(head: &Head, target: &Target, is_write: bool) -> Effect {
 }
 
 /// What the same write has in its head too, for `--exact`. `None` if the request is no write.
-pub(super) fn head_of_write(head: &Head) -> Option<Fingerprint> {
+pub(super) fn head_of_write(head: &Head, is_write: bool) -> Option<Fingerprint> {
     let target = target(head);
-    effect(head, &target, head.describe().1).fingerprint()?;
+    effect(head, &target, is_write).fingerprint()?;
     let fields = head
         .fields()
         .map(|(name, value)| (name.to_ascii_lowercase(), value));

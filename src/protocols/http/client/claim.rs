@@ -1,23 +1,29 @@
 //! `Fencegate-Claim`: a HEAD by which a client claims a resource before it begins to work on it. The field
 //! names the method of that work. The gate judges the request as if it had that method, and waits for older
-//! writes. The request never reaches the store. `Fencegate-Question` is the same without a comparison: see
+//! writes. The request never reaches the store. If a rule reads bodies, the claim has the write's body, or
+//! its query names the values that the rule would find there. `Fencegate-Question` is the same without a comparison: see
 //! `wire/report.rs`.
+
+use std::collections::BTreeSet;
 
 use http::StatusCode;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::Client;
-use crate::decide::rules::{Mode, Request, Rule, Scratch, is_field_name};
+use crate::decide::rules::{Content, Mode, Request, Rule, RuleSet, SAFE_METHODS, Scratch, is_field_name};
 use crate::protocols::http::Gate;
 use crate::protocols::http::answer::Reply;
 use crate::protocols::http::request::Facts;
 use crate::protocols::http::side::{ClientSide, Next};
-use crate::report::Report;
+use crate::report::{Report, WritingRead};
 use crate::wire::http1::RequestHead;
 use crate::wire::report::{FENCING_FIELD, QUESTION_FIELD, REPORT_FIELD};
 
 /// The method that a request claims a resource for; `None` if the request is no claim.
-pub(super) fn method<'b>(head: &RequestHead<'_, 'b>) -> Result<Option<&'b str>, &'static str> {
+pub(super) fn method<'b>(
+    head: &RequestHead<'_, 'b>,
+    rules: &RuleSet,
+) -> Result<Option<&'b str>, &'static str> {
     if head.method != "HEAD" {
         return Ok(None);
     }
@@ -28,7 +34,8 @@ pub(super) fn method<'b>(head: &RequestHead<'_, 'b>) -> Result<Option<&'b str>, 
         return Ok(None);
     };
     let method = std::str::from_utf8(claim.value.trim_ascii()).unwrap_or_default();
-    if claims.next().is_some() || !is_field_name(method) || !head.framing.is_empty() {
+    if claims.next().is_some() || !is_field_name(method) || !head.framing.is_empty() && !rules.reads_bodies()
+    {
         return Err(
             "a claim must be a HEAD request without a body, and Fencegate-Claim must name one method, as PUT",
         );
@@ -48,7 +55,7 @@ pub(super) fn is_question(request: &Request<'_>) -> bool {
 #[cold]
 pub(super) fn report(
     gate: &Gate,
-    request: &Request<'_>,
+    (request, content): (&Request<'_>, Content<'_>),
     scratch: &Scratch,
     is_logged_in: bool,
 ) -> Box<Report> {
@@ -56,11 +63,12 @@ pub(super) fn report(
     let miss = || {
         settings
             .rules
-            .miss(request, |scratch| _ = settings.extract(request, None, scratch))
+            .miss(request, |scratch| _ = settings.extract(request, content, scratch))
     };
     let mut report = Box::new(Report {
         knows_s3: settings.keys.s3.is_some(),
         has_copied_user: settings.has_copied_user(),
+        writing_reads: writing_reads(&settings.rules),
         cuts_uploads: !gate.commits_at_first_byte(),
         ..gate.report_on(&scratch.claims, miss)
     });
@@ -68,6 +76,23 @@ pub(super) fn report(
         report.hide_marks();
     }
     report
+}
+
+/// Where a method that usually reads can be a write.
+fn writing_reads(rules: &RuleSet) -> Vec<WritingRead> {
+    let mut all = Vec::new();
+    for method in SAFE_METHODS {
+        let writing = rules.rules.iter().filter(|rule| !rule.is_safe(method, |_| true));
+        let mut starts: BTreeSet<_> = writing.map(|rule| rule.path.fixed_start()).collect();
+        if !rules.is_safe(method) || starts.len() > PATH_STARTS_MAX {
+            starts = ["/".to_owned()].into();
+        }
+        all.extend(starts.into_iter().map(|path_start| WritingRead {
+            method: method.into(),
+            path_start,
+        }));
+    }
+    all
 }
 
 impl<S: ClientSide> Client<'_, S> {
@@ -118,3 +143,5 @@ pub(super) fn encoded(name: &str) -> String {
 }
 
 const FIELD: &str = "fencegate-claim";
+/// A report has to fit into a header field.
+const PATH_STARTS_MAX: usize = 4;

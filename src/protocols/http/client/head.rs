@@ -3,11 +3,14 @@
 
 #![expect(clippy::result_large_err, reason = "the callers take it apart at once")]
 
+use super::body::{AwaitedBody, Limit, payload};
 use super::refusal::{RefusedRequest, Unplanned, by_rules};
-use super::{Client, Deletion, Peer, Plan, Workspace, claim, warn};
+use super::{Client, Peer, Plan, Workspace, claim, warn};
 use crate::base::{Buf, Reason};
 use crate::config::EXCLUDED_CLIENT;
-use crate::decide::rules::{Request, Rule, Scratch, why};
+use crate::decide::rules::verdict::Verdict;
+use crate::decide::rules::{Content, Judged, Request, Rule, Scratch};
+use crate::gate::admission::Refusal;
 use crate::gate::{LoginFailure, ONLY_READS, OUTDATED};
 use crate::protocols::http::answer::Answer;
 use crate::protocols::http::body_end::BodyEnd;
@@ -18,6 +21,8 @@ use crate::protocols::http::referer;
 use crate::protocols::http::request::{Facts, refuse_upgrade};
 use crate::protocols::http::side::ClientSide;
 use crate::protocols::http::{Errors, Gate};
+use crate::wire::body::Body;
+use crate::wire::delete_objects;
 use crate::wire::http1::{Forwarded, HeaderStorage, RequestHead, parse_request, write_request_head};
 use crate::wire::login::Flaw;
 
@@ -29,9 +34,9 @@ impl<'a, S: ClientSide> Client<'a, S> {
         let mut storage = HeaderStorage::new();
         let head = parse_request(self.side.head(), &mut storage)
             .map_err(|error| Unplanned::Refused(RefusedRequest::unread(error.into())))?;
-        let incoming = Incoming::new(self.gate, self.peer, &*self.side, &head);
+        let incoming = Incoming::new(self.gate, self.peer, &head, self.side.head().len());
         incoming.note_in(self.space);
-        let mut plan = incoming.plan(self.space)?;
+        let mut plan = incoming.plan(&*self.side, self.space)?;
         drop(head);
 
         // Before anything is raised or sent, because a malformed request must do neither.
@@ -40,13 +45,43 @@ impl<'a, S: ClientSide> Client<'a, S> {
             .map_err(|answer| Unplanned::refused(answer, plan.facts, plan.rule))?;
         Ok(plan)
     }
+
+    /// Judges a request again whose body is in the outbox, or has stopped at a limit.
+    pub(super) fn judge_again(
+        &mut self,
+        plan: &mut Plan<'a>,
+        awaited: &AwaitedBody<'a>,
+        limit: Option<Limit>,
+    ) -> Result<(), RefusedRequest<'a>> {
+        let mut storage = HeaderStorage::new();
+        let head = parse_request(&awaited.head, &mut storage)
+            .map_err(|error| RefusedRequest::unread(error.into()))?;
+        let incoming = Incoming::new(self.gate, self.peer, &head, awaited.head.len());
+        let Workspace { outbox, scratch, .. } = &mut *self.space;
+        let login = awaited.login.as_ref();
+        let judged = match limit {
+            Some(limit) => incoming.judge_over_limit(limit, login, scratch),
+            None => incoming.judge_body(
+                &payload(&outbox.filled()[awaited.body_at..], head.framing),
+                login,
+                scratch,
+            ),
+        }?;
+        let chunks = plan.chunks.take();
+        *plan = Plan { chunks, ..judged };
+        if plan.facts.write {
+            plan.facts.body_end = BodyEnd::of(&head);
+        }
+        // The gate has asked for the body already.
+        plan.facts.expect_continue &= self.side.first_byte().is_none();
+        Ok(())
+    }
 }
 
 /// A request whose head is parsed, but not judged yet. The head's bytes live for `'h`.
-struct Incoming<'a, 'r, 'h, S> {
+struct Incoming<'a, 'r, 'h> {
     gate: &'a Gate,
     peer: &'h Peer,
-    side: &'h S,
     head: &'r RequestHead<'h, 'h>,
     /// What the rules read. For a claim, it has the method that the claim names.
     request: Request<'h>,
@@ -58,9 +93,10 @@ struct Incoming<'a, 'r, 'h, S> {
     is_question: bool,
 }
 
-impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
-    fn new(gate: &'a Gate, peer: &'h Peer, side: &'h S, head: &'r RequestHead<'h, 'h>) -> Self {
-        let claim = claim::method(head);
+impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
+    #[inline]
+    fn new(gate: &'a Gate, peer: &'h Peer, head: &'r RequestHead<'h, 'h>, head_len: usize) -> Self {
+        let claim = claim::method(head, &gate.settings.rules);
         let claimed_method = claim.unwrap_or_default();
         let request = Request {
             method: claimed_method.unwrap_or(head.method),
@@ -70,10 +106,9 @@ impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
         Incoming {
             gate,
             peer,
-            side,
             head,
             path: query_at.map_or(head.target, |at| &head.target[..at]),
-            facts: facts_of(gate, side, head, claimed_method),
+            facts: facts_of(gate, head, head_len, claimed_method),
             bad_claim: claim.err(),
             is_question: claimed_method.is_some() && claim::is_question(&request),
             request,
@@ -94,36 +129,104 @@ impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
     }
 
     /// The first check that fails gives the answer. Leaves the claims in the scratch, and the head in the outbox.
-    fn plan(&self, space: &mut Workspace) -> Result<Plan<'a>, Unplanned<'a>> {
+    fn plan(&self, side: &impl ClientSide, space: &mut Workspace) -> Result<Plan<'a>, Unplanned<'a>> {
         self.check_form().map_err(|answer| self.refuse(answer, None))?;
         let login = self.log_in(space)?;
         warn::of_s3(self.gate, &self.request, self.path);
         self.check_sender().map_err(|answer| self.refuse(answer, None))?;
 
+        let bytes_max = self.gate.listener.added.max_body_bytes;
+        let mut body = None;
+        let content = if !self.gate.settings.rules.reads_bodies() {
+            Content::Unread
+        } else if self.facts.claims && self.facts.framing.is_empty() {
+            Content::InQuery
+        } else {
+            let bytes = side
+                .body_at_hand(self.facts.framing)
+                .filter(|bytes| bytes.len() <= bytes_max);
+            bytes.map_or(Content::Unread, |bytes| {
+                Content::Whole(body.insert(Body::new(bytes, self.head.fields, bytes_max)))
+            })
+        };
         let judged = self
             .gate
             .settings
-            .extract(&self.request, None, &mut space.scratch);
-        let mut plan = self.judge(judged.rule, login.as_ref(), &mut space.scratch)?;
+            .extract(&self.request, content, &mut space.scratch);
+        let mut plan = self.judge(&judged, content, login.as_ref(), &mut space.scratch)?;
 
         let refuse = |answer| self.refuse(answer, judged.rule);
         let outbox = &mut space.outbox;
-        self.write_head(outbox).map_err(refuse)?;
+        self.write_head(outbox, side.buffer_max()).map_err(refuse)?;
         plan.chunks = self
             .check_signable(outbox, login.as_ref(), judged.bucket)
             .map_err(refuse)?;
-        if judged.needs_keys && !self.facts.claims {
-            let deletion = Deletion::new(self.side.head(), outbox.len(), self.facts.framing);
-            plan.deletion = Some(deletion.map_err(refuse)?);
+        if judged.needs_keys && !self.facts.claims || space.scratch.claims.needs_body() {
+            if plan.chunks.is_some() {
+                return Err(refuse(Answer::new(Reason::BadRequest, SIGNED_CHUNKS)).into());
+            }
+            plan.awaited = Some(Box::new(AwaitedBody {
+                head: side.head().to_vec(),
+                login,
+                body_at: outbox.len(),
+            }));
+        } else if plan.facts.write {
+            // A request that has come whole nearly always leaves by one system call.
+            plan.facts.body_end = match side.has_come(self.facts.framing) {
+                true => BodyEnd::Unknown,
+                false => BodyEnd::of(self.head),
+            };
         }
         Ok(plan)
     }
 
-    /// Whether the gate takes this kind of request now, from any client.
-    fn check_form(&self) -> Result<(), Answer> {
-        if self.facts.write && self.gate.sessions.is_outdated_for(self.request.from.ip) {
-            return Err(Answer::new(Reason::Draining, OUTDATED));
+    fn judge_body(
+        &self,
+        bytes: &[u8],
+        login: Option<&LoggedIn<'_>>,
+        scratch: &mut Scratch,
+    ) -> Result<Plan<'a>, RefusedRequest<'a>> {
+        let settings = &self.gate.settings;
+        if settings.keys.s3.is_none() {
+            let body = Body::new(bytes, self.head.fields, self.gate.listener.added.max_body_bytes);
+            let content = Content::Whole(&body);
+            return self.judge(
+                &settings.extract(&self.request, content, scratch),
+                content,
+                login,
+                scratch,
+            );
         }
+        let keys = delete_objects::keys(bytes);
+        let keys = keys.map_err(|error| self.refuse(Answer::new(Reason::BadRequest, error.0), None))?;
+        let content = Content::Keys(&keys);
+        self.judge(
+            &settings.extract(&self.request, content, scratch),
+            content,
+            login,
+            scratch,
+        )
+    }
+
+    /// Only a rule that observes lets such a request pass.
+    fn judge_over_limit(
+        &self,
+        limit: Limit,
+        login: Option<&LoggedIn<'_>>,
+        scratch: &mut Scratch,
+    ) -> Result<Plan<'a>, RefusedRequest<'a>> {
+        let judged = self
+            .gate
+            .settings
+            .extract(&self.request, Content::OverLimit, scratch);
+        match judged.needs_keys || matches!(scratch.claims.verdict(), Verdict::Refuse(_)) {
+            true => Err(self.refuse(limit.answer(self.gate), judged.rule)),
+            false => self.judge(&judged, Content::OverLimit, login, scratch),
+        }
+    }
+
+    /// Whether the gate takes this kind of request, from any client.
+    fn check_form(&self) -> Result<(), Answer> {
         refuse_upgrade(self.head, &self.gate.settings)?;
         match self.bad_claim {
             Some(detail) => Err(Answer::new(Reason::BadRequest, detail)),
@@ -143,9 +246,6 @@ impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
             Err(failure) => return Err(Unplanned::Stranger(failure, self.facts)),
         };
         space.line.stated.set_login(&login.client.name);
-        if !self.is_question && !login.allows(&self.facts) {
-            return Err(self.refuse(Answer::new(Reason::NotAllowed, ONLY_READS), None));
-        }
         Ok(Some(login))
     }
 
@@ -159,49 +259,94 @@ impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
         }
     }
 
-    /// Acts on the verdict of the claims in the scratch. A question gets a report in place of a refusal.
+    /// Acts on the verdict of the claims in the scratch. A question gets a report in place of a refusal. If a rule needs
+    /// the body, the plan is only a first one.
+    #[inline]
     fn judge(
         &self,
-        rule: Option<&'a Rule>,
+        judged: &Judged<'a, '_>,
+        content: Content<'_>,
         login: Option<&LoggedIn<'_>>,
         scratch: &mut Scratch,
-    ) -> Result<Plan<'a>, Unplanned<'a>> {
-        let report = self
-            .is_question
-            .then(|| claim::report(self.gate, &self.request, scratch, login.is_some()));
+    ) -> Result<Plan<'a>, RefusedRequest<'a>> {
+        let mut plan = Plan {
+            facts: self.facts,
+            rule: judged.rule,
+            raised: false,
+            uncompared: None,
+            awaited: None,
+            chunks: None,
+            report: None,
+        };
+        if scratch.claims.needs_body() && matches!(content, Content::Unread) {
+            return Ok(plan);
+        }
+        plan.facts.set_write(judged.write, self.request.method);
+        let facts = plan.facts;
+        let refuse = |answer, rule| RefusedRequest {
+            answer,
+            facts: Some(facts),
+            rule,
+        };
+        self.check_access(&facts, login)
+            .map_err(|answer| refuse(answer, None))?;
+        if self.is_question {
+            plan.report = Some(claim::report(
+                self.gate,
+                (&self.request, content),
+                scratch,
+                login.is_some(),
+            ));
+        }
         if login.is_some_and(|login| !login.may_raise(&scratch.claims)) {
             scratch.claims.forget_tokens();
         }
-        if !self.is_question {
-            self.check_verdict(rule, scratch)
-                .map_err(|answer| self.refuse(answer, rule))?;
+        if !self.is_question
+            && let Some(refusal) = by_rules(self.gate, scratch, judged.rule)
+        {
+            return Err(refuse(self.explain(refusal, judged, content), judged.rule));
         }
-        Ok(Plan {
-            facts: self.facts,
-            rule,
-            raised: false,
-            uncompared: warn::uncompared(self.gate, &self.request, None, scratch),
-            deletion: None,
-            chunks: None,
-            report,
-        })
+        plan.uncompared = warn::uncompared(self.gate, &self.request, content, scratch);
+        Ok(plan)
     }
 
-    fn check_verdict(&self, rule: Option<&Rule>, scratch: &mut Scratch) -> Result<(), Answer> {
-        let Some(mut refusal) = by_rules(self.gate, scratch, rule) else {
-            return Ok(());
-        };
+    /// Whether this client may send such a request now. A reload may have made a write of what these rules take for a read.
+    #[inline]
+    fn check_access(&self, facts: &Facts, login: Option<&LoggedIn<'_>>) -> Result<(), Answer> {
+        if (facts.write || self.facts.write) && self.gate.sessions.is_outdated_for(self.request.from.ip) {
+            return Err(Answer::new(Reason::Draining, OUTDATED));
+        }
+        match login {
+            Some(login) if !self.is_question && !login.allows(facts) => {
+                Err(Answer::new(Reason::NotAllowed, ONLY_READS))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Adds what only the gate knows to a refusal of the rules.
+    #[cold]
+    fn explain(&self, mut refusal: Refusal, judged: &Judged<'_, '_>, content: Content<'_>) -> Answer {
+        match content {
+            Content::Whole(body) if body.is_too_large() && refusal.reason == Reason::BadRequest => {
+                return Limit::Size.answer(self.gate);
+            }
+            Content::Keys(keys) if let Some(index) = judged.key.filter(|_| refusal.resource.is_none()) => {
+                refusal.detail += &format!("; the first key that is refused is {:?}", keys[index]);
+            }
+            _ => {}
+        }
         if self.facts.claims
-            && rule.is_none()
-            && let Some(near) = why::nearly(&self.gate.settings.rules, &self.request, scratch)
+            && judged.rule.is_none()
+            && let Some(near) = self.gate.settings.rules.nearest(&self.request, content)
         {
             refusal.detail += &format!("; {near}");
         }
-        Err(refusal.into())
+        refusal.into()
     }
 
     /// Begins the outbox with the head for the backend.
-    fn write_head(&self, outbox: &mut Buf) -> Result<(), Answer> {
+    fn write_head(&self, outbox: &mut Buf, buffer_max: usize) -> Result<(), Answer> {
         let settings = &self.gate.settings;
         let forwarded = Forwarded {
             client_ip: &self.peer.ip,
@@ -210,7 +355,7 @@ impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
         };
         let forwarded = settings.keys.forwarded.then_some(&forwarded);
         outbox.clear();
-        outbox.take_spare_up_to(self.side.buffer_max());
+        outbox.take_spare_up_to(buffer_max);
         write_request_head(outbox.end(), self.head, forwarded, self.facts.upgrade);
         match settings.site() {
             Some(site) if !self.facts.claims => site.name_in(outbox.end(), self.head.host),
@@ -238,32 +383,27 @@ impl<'a, 'r, 'h, S: ClientSide> Incoming<'a, 'r, 'h, S> {
         credentials.current().check(outbox, bucket)
     }
 
-    fn refuse(&self, answer: Answer, rule: Option<&'a Rule>) -> Unplanned<'a> {
-        Unplanned::refused(answer, self.facts, rule)
+    fn refuse(&self, answer: Answer, rule: Option<&'a Rule>) -> RefusedRequest<'a> {
+        RefusedRequest {
+            answer,
+            facts: Some(self.facts),
+            rule,
+        }
     }
 }
 
 /// The facts of the head, and what the gate's settings and a claim change in them.
-fn facts_of(
-    gate: &Gate,
-    side: &impl ClientSide,
-    head: &RequestHead<'_, '_>,
-    claimed_method: Option<&str>,
-) -> Facts {
+fn facts_of(gate: &Gate, head: &RequestHead<'_, '_>, head_len: usize, claimed_method: Option<&str>) -> Facts {
     let settings = &gate.settings;
-    let mut facts = Facts::of(head, side.head().len(), &settings.rules);
+    let mut facts = Facts::of(head, head_len, &settings.rules);
     // With credentials, the backend never sees the client's login.
     facts.connection_auth &= settings.credentials().is_none();
     if let Some(method) = claimed_method {
         facts.claims = true;
-        facts.write = !settings.rules.is_safe(method);
+        facts.write = settings.rules.may_write(method);
     }
-    if facts.write {
-        // A request that has come whole nearly always leaves by one system call.
-        facts.body_end = match side.has_come(head.framing) {
-            true => BodyEnd::Unknown,
-            false => BodyEnd::of(head),
-        };
-    }
+    facts.set_write(facts.write, claimed_method.unwrap_or(head.method));
     facts
 }
+
+const SIGNED_CHUNKS: &str = "the rule reads the body; send it without signed chunks";

@@ -7,27 +7,27 @@
 //! 2. `admit.rs` compares the tokens. The result is a flight.
 //! 3. `forward.rs` sends the request to the backend, and its answer to the client.
 //!
-//! `claim.rs` answers requests that only claim a resource. `keys.rs` reads the keys of S3's `DeleteObjects`.
+//! `claim.rs` answers requests that only claim a resource. `body.rs` collects a body that the rules have to see.
 //! `refusal.rs` tells the client why its request doesn't go through. `cut.rs` follows a cut write to its end.
 //! `warn.rs` notices gaps in the configuration.
 //!
 //! The rare steps stand in `Box::pin`. Their futures are large, and each request in flight would need room for them.
 
 mod admit;
+mod body;
 mod claim;
 mod cut;
 mod forward;
 mod head;
-mod keys;
 mod refusal;
 mod warn;
 
 use std::net::IpAddr;
-use std::ops::ControlFlow::Break;
+use std::ops::ControlFlow::{Break, Continue};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use self::keys::Deletion;
+use self::body::AwaitedBody;
 use super::answer::Answer;
 use super::credentials::SignedChunks;
 use super::line::Line;
@@ -60,13 +60,15 @@ impl<S: ClientSide> Client<'_, S> {
             Ok(plan) => plan,
             Err(why) => return Box::pin(self.refuse_head(why)).await,
         };
+        let _share_of_budget = match plan.awaited.take() {
+            None => None,
+            Some(awaited) => match Box::pin(self.await_body(&mut plan, awaited)).await {
+                Continue(share) => Some(share),
+                Break(next) => return next,
+            },
+        };
         let gate = self.gate;
         let _open = plan.facts.write.then(|| gate.sessions.open_write());
-        if plan.deletion.is_some()
-            && let Break(next) = Box::pin(self.read_keys(&mut plan)).await
-        {
-            return next;
-        }
         if let Some(report) = plan.report.take() {
             return Box::pin(self.answer_question(plan.facts, &report)).await;
         }
@@ -169,8 +171,8 @@ struct Plan<'a> {
     raised: bool,
     /// The request is a write whose token no fence compares.
     uncompared: Option<Uncompared>,
-    /// The request's keys are in its body.
-    deletion: Option<Box<Deletion>>,
+    /// The rules have to see the request's body.
+    awaited: Option<Box<AwaitedBody<'a>>>,
     /// Rewrites a body that the client has signed. A `DeleteObjects` with such a body is refused.
     chunks: Option<Box<SignedChunks>>,
     /// The request is a question, and this is its answer.

@@ -18,6 +18,7 @@ use crate::decide::rules::{Rule, Scratch};
 use crate::gate::LoginFailure;
 use crate::gate::admission::{self, Refusal, asks_of};
 use crate::observe::{CutReason, events};
+use crate::wire::report::ACCESS_FIELD;
 
 /// A request that is refused, and what is known of it.
 pub(super) struct RefusedRequest<'a> {
@@ -41,6 +42,12 @@ impl RefusedRequest<'_> {
             facts: None,
             rule: None,
         }
+    }
+}
+
+impl<'a> From<RefusedRequest<'a>> for Unplanned<'a> {
+    fn from(refused: RefusedRequest<'a>) -> Self {
+        Unplanned::Refused(refused)
     }
 }
 
@@ -135,6 +142,10 @@ impl<'a, S: ClientSide> Client<'a, S> {
         if let Some(lock) = stale.and_then(|resource| gate.settings.rules.former.guards.name_of(&resource)) {
             reply.fields.push(("Fencegate-Lock", encoded(&lock)));
         }
+        let access = facts.and_then(|facts| facts.access);
+        reply
+            .fields
+            .extend(access.map(|access| (ACCESS_FIELD, access.word().into())));
         self.say(reply, whole).await
     }
 

@@ -3,17 +3,16 @@
 use memchr::memmem;
 
 use crate::base::field::is_named;
-use crate::decide::rules::{Request, Scratch};
+use crate::decide::rules::{Content, Request, Scratch};
 use crate::observe::Uncompared;
 use crate::protocols::http::Gate;
 
-/// Whether this is a write whose token no fence compares. The scratch has its claims. `keys` are those of a
-/// `DeleteObjects`.
+/// Whether this is a write whose token no fence compares. The scratch has its claims.
 #[inline]
 pub(super) fn uncompared(
     gate: &Gate,
     request: &Request<'_>,
-    keys: Option<&[String]>,
+    content: Content<'_>,
     scratch: &Scratch,
 ) -> Option<Uncompared> {
     let settings = &gate.settings;
@@ -21,7 +20,7 @@ pub(super) fn uncompared(
         let examine = || {
             settings
                 .rules
-                .miss(request, |scratch| _ = settings.extract(request, keys, scratch))
+                .miss(request, |scratch| _ = settings.extract(request, content, scratch))
         };
         gate.decisions(None).warnings.sample(examine)
     })

@@ -169,6 +169,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             self.mask = Mask::for_status(head.status);
         }
         head.fencing = facts.fencing.filter(|_| !head.is_interim());
+        head.access = facts.access.filter(|_| !head.is_interim());
         self.answer = if head.is_interim() {
             // A client that doesn't read misses some of them. Otherwise they would pile up here.
             let is_wanted =

@@ -84,6 +84,15 @@ impl ClientSide for Http1Side {
         }
     }
 
+    fn body_at_hand(&self, framing: Framing) -> Option<&[u8]> {
+        match framing {
+            Framing::Length(length) => {
+                self.inbox.filled()[self.head_len..].get(..usize::try_from(length).ok()?)
+            }
+            _ => framing.is_empty().then_some(&[]),
+        }
+    }
+
     fn first_byte(&self) -> Option<u8> {
         self.upload.as_ref()?.first_byte
     }

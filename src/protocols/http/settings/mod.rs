@@ -1,5 +1,7 @@
 //! The keys of a listener that speaks HTTP. Checks whether they fit together.
 
+mod added;
+mod captures;
 mod rule;
 mod s3;
 mod times;
@@ -9,6 +11,7 @@ mod words;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::added::{BodyLimitKeys, SpellingKeys};
 pub use self::rule::RuleKeys;
 use self::s3::S3Keys;
 use self::words::{Method, SiteName, Status};
@@ -18,9 +21,10 @@ use super::site::Site;
 use crate::base::Secret;
 use crate::config::{
     Choice, Configured, Count, Credentials, Drain, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys,
-    Optional, Positive, RandomFile, Reader, UnmatchedKeys, UpstreamKeys, WithPlace, build_rules_with,
+    MaybeEmpty, Optional, Positive, RandomFile, Reader, UnmatchedKeys, UpstreamKeys, WithPlace,
+    build_rules_with,
 };
-use crate::decide::rules::{AnyRule, Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
+use crate::decide::rules::{AnyRule, Content, Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
 use crate::{section, words};
 
 /// The checked keys of a listener that speaks HTTP.
@@ -61,20 +65,24 @@ impl Settings {
         })
     }
 
-    /// Puts the claims of a request into the scratch. `keys` are those of a `DeleteObjects`, once they are read.
+    /// Puts the claims of a request into the scratch.
     #[inline]
     pub(super) fn extract<'a>(
         &self,
         request: &Request<'a>,
-        keys: Option<&[String]>,
+        content: Content<'_>,
         scratch: &mut Scratch,
     ) -> Judged<'_, 'a> {
         let judged = match &self.keys.s3 {
-            Some(domains) => self.rules.extract_s3(domains, request, keys, scratch),
-            None => Judged {
-                rule: self.rules.extract(request, scratch),
-                ..Judged::default()
-            },
+            Some(domains) => self.rules.extract_s3(domains, request, content.keys(), scratch),
+            None => {
+                let taken = self.rules.extract(request, content, scratch);
+                Judged {
+                    rule: taken.rule,
+                    write: taken.write,
+                    ..Judged::default()
+                }
+            }
         };
         if !self.rules.former.is_empty() && !judged.needs_keys {
             self.rules.add_names_of_other_s3(judged.rule, request, scratch);
@@ -120,8 +128,8 @@ section! {
         /// that no resource is named after. If no rule has a path or a host, and the listener has neither s3
         /// nor upstream.credentials, lenient accepts every path.
         paths: Choice<Paths> = "strict",
-        /// The methods that only read. Every other method is a write.
-        safe_methods: List<WithPlace<Linted<Method>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
+        /// The methods that only read. Every other method is a write. A rule can have its own list.
+        safe_methods: MaybeEmpty<WithPlace<Linted<Method>>> = "[GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]",
         /// pass lets clients switch to another protocol, such as WebSocket. fencegate can't fence anything on
         /// such a connection.
         upgrades: Choice<Upgrades> = "refuse",
@@ -135,7 +143,8 @@ section! {
         /// What happens to requests that no rule matches.
         unmatched: UnmatchedKeys = "{}",
         /// The rules. The first rule that matches a request counts.
-        rules: Optional<List<RuleKeys>> => "[{ name: orders, match: { path: \"/orders/{id}\" }, resource: \"orders/{id}\", token: { header: Fencing-Token } }]",
+        rules: Optional<List<RuleKeys>> => "[{ name: orders, match: { path: \"/orders/{id:int}\" }, resource: \"orders/{id}\", token: { header: Fencing-Token } }]",
+        +SpellingKeys,
     }
 }
 
@@ -183,6 +192,7 @@ section! {
         idle_timeout: Positive = "60s",
         /// How many requests may wait for older writes at the same time.
         max_waiting: Count = "1024",
+        +BodyLimitKeys,
     }
 }
 
@@ -265,6 +275,7 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
     check_lock_down(reader, &keys);
     warn_of_rules(reader, &keys, &rules);
     rule::warn_of_reach(reader, (read, &rules), &keys.safe_methods, keys.unmatched.writes);
+    let options = added::check(reader, &keys, (read, &rules));
     let safe_methods = keys.safe_methods.iter().map(|method| method.value.clone());
     Some(Configured {
         listener,
@@ -277,7 +288,7 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
                     safe_methods: safe_methods.collect(),
                     paths: keys.paths,
                     unmatched: keys.unmatched,
-                    former: Former::under(reader.guards()).with_s3(keys.s3.clone()),
+                    former: Former::under(reader.guards()).for_http(keys.s3.clone(), options),
                 }
                 .with_shortcuts(),
             ),

@@ -1,18 +1,19 @@
 //! The keys of one rule for HTTP.
 
+use super::captures::{Captures, conditions};
 use super::warnings::{Folders, warning_about_denied, warning_about_header, warning_about_query};
 use super::words::{
-    CookieName, Host, MatchedField, Method, OptionalPathField, PathPattern, QueryName, TextPattern,
-    TokenField,
+    CookieName, FormField, Host, JsonSelector, MatchedField, Method, OptionalPathField, PathPattern,
+    QueryName, TextPattern, TokenField, XmlSelector,
 };
 use crate::config::{
-    ActionOrPass, Choice, Flag, FormatKeys, Linted, List, OneOrMore, Optional, Pairs, Placed, ReadRule,
-    Reader, TermKeys, Text, TokenExpression, WithPlace, fences_of, warn_of_hidden, warn_of_shadows,
+    ActionOrPass, Choice, Flag, FormatKeys, Linted, List, MaybeEmpty, OneOrMore, Optional, Pairs, Placed,
+    ReadRule, Reader, TermKeys, Text, TokenExpression, WithPlace, fences_of, warn_of_hidden, warn_of_shadows,
     warning_about_resource,
 };
 use crate::decide::rules::{
-    Action, AnyRule, Carrier, Conditions, FenceRule, PathFrom, Pattern, Policy, Reads, Rule, RuleTerms,
-    Template, TokenSource, ValuePattern,
+    Action, AddedTerms, AnyRule, Carrier, Conditions, FenceRule, NamedCapture, PathFrom, Pattern, Policy,
+    Reads, Rule, RuleTerms, Template, TokenSource, ValuePattern,
 };
 use crate::section;
 
@@ -22,7 +23,12 @@ section! {
         ..terms: TermKeys,
         /// The requests that the rule takes.
         r#match: MatchKeys,
-        /// The name of the resource. {name} stands for a capture of the path; {host}, {header.NAME} and
+        /// The methods that only read under this rule. They replace the listener's safe_methods. Write [] for a page that
+        /// also writes on a GET, and [POST] for a read by POST.
+        safe_methods: Optional<MaybeEmpty<Linted<Method>>> => "[]",
+        /// Ids outside the path: in the body, the query or a header field. Each value names a resource.
+        captures: Optional<Captures> => "{ id: { json: \"$.orders[*].id\", type: int } }",
+        /// The name of the resource. {name} stands for a capture of the path, or an entry of captures; {host}, {header.NAME} and
         /// {query.NAME} for these parts of the request.
         resource: Optional<Text> => "orders/{id}",
         /// Where the token is in the request.
@@ -45,8 +51,8 @@ section! {
     /// The requests that a rule takes. A condition that is left out always holds.
     pub struct MatchKeys = "match" {
         /// The whole path. {name} stands for one segment, and {*rest} for one or more segments at the end. Both
-        /// can have fixed text beside them, as in {name}.csv.
-        path: Optional<Linted<PathPattern>> => "/orders/{id}",
+        /// can have fixed text beside them, as in {name}.csv. {name:int} and {name:uuid} give all spellings of an id one name.
+        path: Optional<Linted<PathPattern>> => "/orders/{id:int}",
         /// The methods of the writes that the rule takes. If left out, it takes all writes. For reads, only
         /// the other conditions count. But a rule with action: pass takes only these methods, also among reads.
         methods: Optional<List<WithPlace<Linted<Method>>>> => "[PUT, DELETE]",
@@ -56,13 +62,19 @@ section! {
         headers: Optional<Pairs<MatchedField, Linted<TextPattern>>> => "{ X-Kind: \"order-*\" }",
         /// Query fields that the request must have, with their values. A * stands for any characters.
         query: Optional<Pairs<QueryName, Linted<TextPattern>>> => "{ delete: \"\" }",
+        /// Selectors for a JSON body, with their values. Each must find at least one value, and all of these must fit.
+        json: Optional<Pairs<JsonSelector, Linted<TextPattern>>> => "{ \"$.method\": \"order.get*\" }",
+        /// The same for an XML body.
+        xml: Optional<Pairs<XmlSelector, Linted<TextPattern>>> => "{ //methodName: \"order.get*\" }",
+        /// The same for the fields of a form and of the query.
+        form: Optional<Pairs<FormField, Linted<TextPattern>>> => "{ action: delete }",
     }
 }
 
 section! {
     /// A resource and its token.
     pub struct FenceKeys = "a fence" {
-        /// The name of the resource. {name} stands for a capture of the path; {host}, {header.NAME} and
+        /// The name of the resource. {name} stands for a capture of the path, or an entry of captures; {host}, {header.NAME} and
         /// {query.NAME} for these parts of the request.
         resource: Text => "orders/{id}",
         /// Where the token is in the request.
@@ -206,13 +218,21 @@ fn prefix_of<'p>(path: &'p str, written: Option<&'p str>) -> Option<&'p str> {
 }
 
 impl FenceKeys {
-    fn build(self, reader: &mut Reader, path: &Pattern) -> Option<Placed<FenceRule>> {
+    fn build(
+        self,
+        reader: &mut Reader,
+        path: &Pattern,
+        captures: &[NamedCapture],
+    ) -> Option<Placed<FenceRule>> {
+        let names = path
+            .captures()
+            .chain(captures.iter().map(|capture| &*capture.name));
         reader.warn_at_value(
             &self.places,
             "resource",
-            warning_about_resource(&self.resource, path.captures()),
+            warning_about_resource(&self.resource, names),
         );
-        let resource = Template::parse(&self.resource, path);
+        let resource = Template::parse_with(&self.resource, path, captures);
         let value = FenceRule {
             resource: reader.made(&self.places, "resource", resource)?,
             path_from: match self.path_from {
@@ -288,6 +308,17 @@ impl RuleKeys {
                 methods.iter().map(|method| &*method.value),
             );
         }
+        if let Some(methods) = &self.safe_methods {
+            reader.show_list(
+                &self.places,
+                "safe_methods",
+                methods.iter().map(|method| &**method),
+            );
+        }
+        if self.r#match.json.is_some() && self.r#match.xml.is_some() {
+            let message = "no body is both JSON and XML; write a rule for each, and tell them apart by Content-Type under headers";
+            reader.problem_at_key(&self.r#match.places, "xml", message);
+        }
         let single = (self.resource.take(), self.token.take());
         let one = |places, resource, token| FenceKeys {
             places,
@@ -301,12 +332,50 @@ impl RuleKeys {
             false => fences_of(reader, about, single, self.fences.take(), one)?,
         };
         let path = self.r#match.path.clone().unwrap_or_else(Pattern::any);
-        let fences = fences.into_iter().filter_map(|fence| fence.build(reader, &path));
+        self.check_captures(reader, &path, &fences);
+        let captures = self.named_captures();
+        let fences = fences
+            .into_iter()
+            .filter_map(|fence| fence.build(reader, &path, &captures));
         Some(ReadRule {
             fences: fences.collect(),
             terms: self.terms.clone(),
             keys: self,
         })
+    }
+
+    /// Each named capture must have a name of its own, and be used.
+    fn check_captures(&self, reader: &mut Reader, path: &Pattern, fences: &[FenceKeys]) {
+        for capture in self.captures.iter().flatten() {
+            let name = &*capture.value.name;
+            let problem = if path.captures().any(|in_path| in_path == name) {
+                "the path has a capture of this name; rename one, and give the rule a fence for each"
+            } else if !fences
+                .iter()
+                .any(|fence| fence.resource.contains(&format!("{{{name}}}")))
+            {
+                "no resource of the rule has this capture; write its name in braces there, or remove it"
+            } else {
+                continue;
+            };
+            reader.problem(
+                capture.at,
+                format!("{}.{name}: {problem}", self.places.path("captures")),
+            );
+        }
+    }
+
+    fn named_captures(&self) -> Vec<NamedCapture> {
+        let captures = self.captures.iter().flatten();
+        captures.map(|capture| capture.value.clone()).collect()
+    }
+
+    fn added_terms(&self) -> Option<AddedTerms> {
+        let matches = &self.r#match;
+        let in_body = [&matches.json, &matches.xml, &matches.form];
+        let conditions = in_body.into_iter().flat_map(|pairs| conditions(pairs.as_deref()));
+        let safe_methods = self.safe_methods.clone().map(Into::into);
+        AddedTerms::new(safe_methods, conditions.collect(), &self.named_captures())
     }
 
     pub(super) fn build(&self, fences: Box<[FenceRule]>, terms: RuleTerms) -> Rule {
@@ -319,7 +388,11 @@ impl RuleKeys {
                 fold_case: self.fold_case,
                 ..terms
             },
-            path: matches.path.clone().unwrap_or_else(Pattern::any),
+            path: matches
+                .path
+                .clone()
+                .unwrap_or_else(Pattern::any)
+                .with_added(self.added_terms()),
             methods: methods.map(|methods| methods.iter().map(|method| method.value.clone()).collect()),
             conditions: Conditions {
                 hosts: matches.host.clone().unwrap_or_default().into(),
@@ -334,11 +407,15 @@ impl RuleKeys {
     pub(super) fn warn(&self, reader: &mut Reader, rule: &Rule, safe_methods: &[Placed<Box<str>>]) {
         let matches = &self.r#match;
         let is_safe = |method: &&Placed<Box<str>>| safe_methods.iter().any(|safe| safe.value == method.value);
-        let listed = matches.methods.iter().flatten().filter(|_| !rule.passes());
+        let listed = matches
+            .methods
+            .iter()
+            .flatten()
+            .filter(|_| !rule.passes() && self.safe_methods.is_none());
         for method in listed.filter(is_safe) {
             let message = format!(
-                "{0}: {1} is a safe method, and methods has no effect on reads; if {1} writes here, remove it from \
-                 the listener's safe_methods",
+                "{0}: {1} is a safe method, and methods has no effect on reads; if {1} writes here, give the rule \
+                 safe_methods without it",
                 matches.places.path("methods"),
                 method.value
             );

@@ -126,8 +126,10 @@ impl<'r> Folders<'r> {
         let path = rule.path.as_str();
         let is_plain = |c: char| c.is_alphanumeric() || "/-_".contains(c);
         let is_folder = path.chars().all(is_plain) && path != "/" && !path.contains("/_");
-        let denies_all =
-            rule.action == Action::Deny && rule.methods.is_none() && rule.conditions == Conditions::default();
+        let denies_all = rule.action == Action::Deny
+            && rule.methods.is_none()
+            && rule.conditions == Conditions::default()
+            && !rule.reads_body();
         (denies_all && is_folder && self.are_open && !self.with_rules.contains(path)).then(|| {
             format!(
                 "{path:?} matches only this path, and writes below it are not denied; add a rule for \

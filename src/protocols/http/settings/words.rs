@@ -1,8 +1,9 @@
 //! Single values of the configuration that are about HTTP: methods, names of fields, and patterns.
 
 use crate::config::{Form, Item, Kind, Reader, Shape, whole};
-use crate::decide::rules::{HostPattern, Pattern, ValuePattern, is_field_name};
+use crate::decide::rules::{HostPattern, Pattern, ValuePattern, check_capture_name, is_field_name};
 use crate::scalars;
+use crate::wire::body::{Format, Selector};
 
 scalars! {
     /// A method. It is kept in capital letters, as clients send it.
@@ -23,6 +24,16 @@ scalars! {
     MatchedField(Box<str>): "the name of a header field", "names of header fields", Form::Text, matched_header;
     /// The name of a header field that holds a path.
     PathField(Box<str>): "the name of a header field", "names of header fields", Form::Text, path_header;
+    /// The name of a header field that holds an id.
+    IdHeader(Box<str>): "the name of a header field", "names of header fields", Form::Text, id_header;
+    /// The user's name for an entry of `captures`.
+    CaptureName(Box<str>): "a name", "names", Form::Text, |text: &str| check_capture_name(text).map(|()| text.into());
+    /// Selects values in JSON.
+    JsonSelector(Selector): "a selector as $.id", "selectors", Form::Text, |text| selector(Format::Json, text);
+    /// Selects values in XML.
+    XmlSelector(Selector): "a selector as //Id", "selectors", Form::Text, |text| selector(Format::Xml, text);
+    /// Selects a field of a form or a query.
+    FormField(Selector): "the name of a field", "names of fields", Form::Text, |text| selector(Format::Form, text);
     /// The name of a query field.
     QueryName(Box<str>): "the name of a query field", "names of query fields", Form::Text, query_name;
     /// The name of a cookie.
@@ -117,6 +128,15 @@ fn path_header(text: &str) -> Result<Box<str>, String> {
     token_header(text).map_err(|_| {
         format!("{text:?} is not a header field that can hold a path; use one such as Destination")
     })
+}
+
+fn id_header(text: &str) -> Result<Box<str>, String> {
+    header(text)?;
+    token_header(text).map_err(|_| format!("{text} has a meaning of its own in HTTP, and can't hold an id"))
+}
+
+fn selector(format: Format, text: &str) -> Result<Selector, String> {
+    Selector::parse(format, text).map_err(|invalid| invalid.to_string())
 }
 
 fn header(text: &str) -> Result<Box<str>, String> {

@@ -1,5 +1,6 @@
 //! Requests that are about all keys below a folder, or about the folder itself. A bucket is a folder too.
 
+use super::super::ids::Combination;
 use super::super::path::Segments;
 use super::super::request::{Asked, Tried};
 use super::super::{Rule, RuleSet};
@@ -77,7 +78,9 @@ impl Rule {
         }
         let names = self.fences.iter().map(|fence| {
             let mut name = String::new();
-            let filled = fence.resource.fill(asked, folder, self.fold_case, &mut name);
+            let filled = fence
+                .resource
+                .fill(asked, (folder, Combination::EMPTY), self.fold_case, &mut name);
             filled.ok().map(|()| name)
         });
         names.collect()

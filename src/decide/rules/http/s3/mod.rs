@@ -18,6 +18,7 @@ mod operation;
 mod tests;
 
 use self::operation::{Fields, Post, only_makes};
+use super::content::Content;
 use super::path::Backslashes;
 use super::query::{self, Field, Plus};
 use super::request::{Asked, Request, split_target};
@@ -33,6 +34,7 @@ use crate::decide::rules::{Action, FieldValue, Mode, Policy, Scratch};
 pub(crate) struct Judged<'r, 'a> {
     /// The rule that the verdict belongs to.
     pub(crate) rule: Option<&'r Rule>,
+    pub(crate) write: bool,
     /// The bucket, if it is in the host name.
     pub(crate) bucket: Option<&'a str>,
     /// It is a `DeleteObjects`. Unless it is refused already, it has to be judged again with its keys.
@@ -69,11 +71,14 @@ impl RuleSet {
             Ok(address) => address,
             Err(detail) => {
                 scratch.claims.object(bad(detail));
-                return Judged::default();
+                return Judged {
+                    write: !self.is_safe(request.method),
+                    ..Judged::default()
+                };
             }
         };
         let special = SpecialFields::of(request.fields);
-        let (path, mut asked) = self.ask(request, &special);
+        let (path, mut asked) = self.ask(request, &special, Content::Unread);
         asked.request.host = address.host;
         let mut judge = Judge {
             rules: self,
@@ -88,6 +93,7 @@ impl RuleSet {
             .all_readings(&asked, (address.bucket, path), keys)
             .map(|()| judge.rule);
         Judged {
+            write: asked.write,
             needs_keys: judge.needs_keys,
             key: judge.key,
             rule: self.conclude(found, scratch),
@@ -192,7 +198,7 @@ impl<'r> Judge<'r, '_, '_> {
         let segments = &mut self.scratch.segments;
         match segments.is_marker() {
             true => self.rules.find_for_marker(asked, segments),
-            false => self.rules.find(asked, segments),
+            false => Ok(self.rules.find(asked, segments)?),
         }
     }
 
@@ -390,6 +396,7 @@ fn with_method<'a>(asked: &Asked<'a>, method: &'a str) -> Asked<'a> {
 
 fn as_read<'a>(asked: &Asked<'a>) -> Asked<'a> {
     Asked {
+        is_listeners_write: false,
         write: false,
         ..with_method(asked, "GET")
     }

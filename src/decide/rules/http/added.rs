@@ -1,0 +1,130 @@
+//! The keys of a rule that the released [`Rule`] has no field for: its own `safe_methods`, and what it reads in a body.
+
+use super::body_condition::BodyCondition;
+use super::capture::NamedCapture;
+use super::request::Asked;
+use super::{Rule, RuleSet};
+use crate::wire::body::Format;
+
+/// They are kept in the rule's [`super::Pattern`], because other crates build a rule field by field.
+#[derive(Clone, Debug)]
+pub(crate) struct AddedTerms {
+    /// They replace those of the listener.
+    safe_methods: Option<Box<[Box<str>]>>,
+    conditions: Box<[BodyCondition]>,
+    /// The formats in which the conditions and the captures read a body.
+    formats: Box<[Format]>,
+}
+
+/// The keys of a listener that the released [`RuleSet`] has no field for, and what follows from all of its rules.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ListOptions {
+    /// `encoded_slashes: keep`.
+    pub(crate) keeps_slashes: bool,
+    /// `method_override: allow`.
+    pub(crate) allows_override: bool,
+    pub(super) reads_bodies: bool,
+    pub(super) reads_forms: bool,
+    pub(super) has_own_methods: bool,
+}
+
+impl AddedTerms {
+    /// `None` if the rule uses none of these keys.
+    pub(crate) fn new(
+        safe_methods: Option<Box<[Box<str>]>>,
+        conditions: Vec<BodyCondition>,
+        captures: &[NamedCapture],
+    ) -> Option<AddedTerms> {
+        let of_conditions = conditions.iter().map(|condition| condition.selector.format());
+        let used: Vec<_> = of_conditions
+            .chain(captures.iter().flat_map(NamedCapture::formats))
+            .collect();
+        let all = [Format::Json, Format::Xml, Format::Form].into_iter();
+        (safe_methods.is_some() || !used.is_empty()).then(|| AddedTerms {
+            safe_methods,
+            conditions: conditions.into(),
+            formats: all.filter(|format| used.contains(format)).collect(),
+        })
+    }
+}
+
+impl ListOptions {
+    pub(crate) fn of(rules: &[Rule]) -> ListOptions {
+        ListOptions {
+            reads_bodies: rules.iter().any(Rule::reads_body),
+            reads_forms: rules.iter().any(Rule::reads_form),
+            has_own_methods: rules.iter().any(|rule| rule.own_safe_methods().is_some()),
+            ..ListOptions::default()
+        }
+    }
+}
+
+impl Rule {
+    /// Whether the rule takes this request for a write.
+    #[inline]
+    pub(super) fn writes(&self, asked: &Asked<'_>) -> bool {
+        match self.own_safe_methods() {
+            Some(safe) => !safe.iter().any(|method| **method == *asked.request.method),
+            None => asked.is_listeners_write,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn own_safe_methods(&self) -> Option<&[Box<str>]> {
+        self.path.added.as_ref()?.safe_methods.as_deref()
+    }
+
+    /// Whether this method only reads under this rule. `at_listener` says the same for the listener.
+    pub(crate) fn is_safe(&self, method: &str, at_listener: impl Fn(&str) -> bool) -> bool {
+        match self.own_safe_methods() {
+            Some(safe) => safe.iter().any(|known| **known == *method),
+            None => at_listener(method),
+        }
+    }
+
+    pub(super) fn body_conditions(&self) -> &[BodyCondition] {
+        self.path.added.as_ref().map_or(&[], |added| &added.conditions)
+    }
+
+    pub(super) fn body_formats(&self) -> &[Format] {
+        self.path.added.as_ref().map_or(&[], |added| &added.formats)
+    }
+
+    pub(crate) fn reads_body(&self) -> bool {
+        !self.body_formats().is_empty()
+    }
+
+    pub(super) fn reads_form(&self) -> bool {
+        self.body_formats().contains(&Format::Form)
+    }
+
+    /// Whether some id of the rule has a type.
+    pub(crate) fn has_typed_ids(&self) -> bool {
+        self.path.has_types() || self.captures().any(|capture| capture.id_type.is_some())
+    }
+
+    pub(crate) fn captures(&self) -> impl Iterator<Item = &NamedCapture> {
+        self.fences.iter().flat_map(|fence| fence.resource.captures())
+    }
+}
+
+impl RuleSet {
+    /// Whether a rule reads bodies, or an earlier rule that still gives names.
+    #[inline]
+    pub(crate) fn reads_bodies(&self) -> bool {
+        self.former.http.reads_bodies || self.former.iter().any(|earlier| earlier.former.http.reads_bodies)
+    }
+
+    /// Whether a request with this method is a write for the listener, or for any rule.
+    #[inline]
+    pub(crate) fn may_write(&self, method: &str) -> bool {
+        let is_write = |rule: &Rule| !rule.is_safe(method, |_| true);
+        !self.is_safe(method) || self.former.http.has_own_methods && self.rules.iter().any(is_write)
+    }
+
+    /// The paths of the rules that have their own `safe_methods`, with these.
+    pub(super) fn own_safe_methods(&self) -> impl Iterator<Item = (&str, &[Box<str>])> {
+        let rules = self.rules.iter();
+        rules.filter_map(|rule| Some((rule.path.as_str(), rule.own_safe_methods()?)))
+    }
+}

@@ -1,0 +1,166 @@
+//! The entries of a rule's `captures`: ids that stand in the body, the query or a header field.
+
+use std::borrow::Cow;
+
+use super::content::{Content, InvalidValue, shown, source_name};
+use super::id_type::IdType;
+use super::request::Asked;
+use super::template::{check_value, header_value};
+use crate::base::field::same_variable;
+use crate::wire::body::{Format, Selector, Value};
+
+/// One entry of `captures`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NamedCapture {
+    pub(crate) name: Box<str>,
+    /// At least one. The values of all count.
+    pub(crate) sources: Box<[IdSource]>,
+    pub(crate) id_type: Option<IdType>,
+}
+
+/// A place in a request that can have ids.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum IdSource {
+    Body(Selector),
+    /// The selector is that of a form's field.
+    Query(Selector),
+    Header(Box<str>),
+}
+
+impl NamedCapture {
+    /// The names of all ids that the request has, in the order of the sources.
+    pub(super) fn ids<'a>(&self, asked: &Asked<'a>) -> Result<Vec<Cow<'a, str>>, InvalidValue> {
+        let mut ids = Vec::new();
+        for source in &self.sources {
+            self.add_ids(source, asked, &mut ids)?;
+        }
+        Ok(ids)
+    }
+
+    pub(super) fn add_ids<'a>(
+        &self,
+        source: &IdSource,
+        asked: &Asked<'a>,
+        ids: &mut Vec<Cow<'a, str>>,
+    ) -> Result<(), InvalidValue> {
+        for value in source.values(asked, &self.name)? {
+            let id = self.name_of(value).map_err(|flaw| {
+                InvalidValue(format!("{{{}}} from {} {flaw}", self.name, source.description()))
+            })?;
+            ids.push(id);
+        }
+        Ok(())
+    }
+
+    /// The error says what is wrong with the value.
+    fn name_of<'a>(&self, value: Value<'a>) -> Result<Cow<'a, str>, String> {
+        let is_number = matches!(value, Value::Number(_));
+        let text = match value {
+            Value::Text(text) | Value::Number(text) => text,
+            Value::Bool(value) => return Err(format!("is {value}, which is no id")),
+            Value::Null => return Err("is null, which is no id".into()),
+            Value::Nested => return Err("has values inside it; the rule must select a single value".into()),
+            Value::Absent => return Err("is missing in one of the elements".into()),
+        };
+        if text.len() > ID_BYTES_MAX {
+            return Err(format!("has more than {ID_BYTES_MAX} bytes"));
+        }
+        let Some(id_type) = self.id_type else {
+            return match check_value(&text) {
+                Ok(()) => Ok(text),
+                Err(_) => Err(format!("is {}, {ODD_TEXT}", shown(&text))),
+            };
+        };
+        let name = match is_number {
+            true => id_type.name_of_number(&text),
+            false => id_type.name_of_text(&text),
+        };
+        match name {
+            Some(name) if name == text => Ok(text),
+            Some(name) => Ok(name.into_owned().into()),
+            None => Err(format!(
+                "is {}, and must be {}",
+                shown(&text),
+                id_type.description()
+            )),
+        }
+    }
+
+    /// Why a write without any value is refused.
+    pub(super) fn lack(&self, asked: &Asked<'_>) -> InvalidValue {
+        let sources: Vec<_> = self.sources.iter().map(IdSource::description).collect();
+        let (name, sources) = (&self.name, sources.join(" or "));
+        let hint = match asked.content {
+            Content::InQuery if self.formats().next().is_some() => {
+                format!("; without a body, name it in the URL, as ?{name}=7")
+            }
+            _ => String::new(),
+        };
+        InvalidValue(format!(
+            "the rule takes {{{name}}} from {sources}, and the request has no value there{hint}"
+        ))
+    }
+
+    /// Whether both take their values from the same elements of one list, so that the values pair by position.
+    pub(super) fn pairs_with(&self, other: &NamedCapture) -> bool {
+        match (&*self.sources, &*other.sources) {
+            ([IdSource::Body(mine)], [IdSource::Body(theirs)]) => mine.walks_with(theirs),
+            _ => false,
+        }
+    }
+
+    /// The formats in which it reads a body.
+    pub(crate) fn formats(&self) -> impl Iterator<Item = Format> {
+        self.sources.iter().filter_map(|source| match source {
+            IdSource::Body(selector) => Some(selector.format()),
+            IdSource::Query(_) | IdSource::Header(_) => None,
+        })
+    }
+
+    /// The header fields that it reads.
+    pub(super) fn headers(&self) -> impl Iterator<Item = &str> {
+        self.sources.iter().filter_map(|source| match source {
+            IdSource::Header(name) => Some(&**name),
+            IdSource::Body(_) | IdSource::Query(_) => None,
+        })
+    }
+}
+
+impl IdSource {
+    fn values<'a>(&self, asked: &Asked<'a>, capture: &str) -> Result<Vec<Value<'a>>, InvalidValue> {
+        match self {
+            IdSource::Body(selector) => asked.select(selector, capture),
+            IdSource::Query(selector) => {
+                let mut values = asked.select_in_query(selector, true)?;
+                // Stores differ on whether a + is a space.
+                if asked.query.is_some_and(|query| query.contains('+')) {
+                    values.extend(asked.select_in_query(selector, false)?);
+                }
+                Ok(values)
+            }
+            IdSource::Header(name) => {
+                let fields = asked.request.fields;
+                if !fields.iter().any(|field| same_variable(field.name, name)) {
+                    return Ok(Vec::new());
+                }
+                match header_value(fields, name) {
+                    Ok(text) => Ok(vec![Value::Text(text.into())]),
+                    Err((_, detail)) => Err(InvalidValue(format!("{name}: {detail}"))),
+                }
+            }
+        }
+    }
+
+    pub(super) fn description(&self) -> String {
+        match self {
+            IdSource::Body(selector) => source_name(selector),
+            IdSource::Query(selector) => format!("query {}", selector.as_str()),
+            IdSource::Header(name) => format!("header {name}"),
+        }
+    }
+}
+
+/// As long as the name of a lock can be.
+const ID_BYTES_MAX: usize = 1024;
+const ODD_TEXT: &str = "which stores could read in two ways: an id can't be empty, or have a control character, a backslash, \
+    or an empty, . or .. part between slashes";

@@ -1,0 +1,156 @@
+//! Requests that ask the store for another method, in a header field or in `_method`. Nobody knows whether the store
+//! obeys. So such a request is refused, or with `method_override: allow` judged under each of its methods.
+
+use std::sync::LazyLock;
+
+use super::claims::deny;
+use super::content::{Content, InvalidValue};
+use super::fit::OVER_LIMIT;
+use super::judge::Taken;
+use super::path::Segments;
+use super::request::{Asked, Request, Tried};
+use super::special_fields::SpecialFields;
+use super::{Rule, RuleSet, is_field_name};
+use crate::base::Reason;
+use crate::base::field::{Override, overridden_by};
+use crate::decide::rules::verdict::{Fault, Objection, Worded};
+use crate::decide::rules::{AnyRule, Mode, Scratch};
+use crate::wire::body::{Format, Selector, Value};
+
+impl RuleSet {
+    /// False if [`RuleSet::take_overrides`] has nothing to do.
+    #[inline]
+    pub(super) fn may_be_overridden(&self, found: Option<&Rule>) -> bool {
+        let options = &self.former.http;
+        options.allows_override || options.reads_forms || found.is_some_and(Rule::looks_further)
+    }
+
+    /// Adds the claims under the request's other methods. `taken` is the result for its own method.
+    #[inline(never)]
+    pub(super) fn take_overrides<'r>(
+        &'r self,
+        mut taken: Taken<'r>,
+        asked: &Asked<'_>,
+        special: &SpecialFields<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<Taken<'r>, Objection> {
+        let methods = self.other_methods(taken.rule, asked, scratch);
+        for method in methods.map_err(|worded| scratch.claims.note_words(*worded))? {
+            let request = Request {
+                method: &method,
+                ..asked.request
+            };
+            let (_, other) = self.ask(&request, special, asked.content);
+            let other = self.find_and_take(&other, special, scratch)?;
+            taken.write |= other.write;
+            if !taken.rule.is_some_and(|rule| rule.enforces() && !rule.passes()) {
+                taken.rule = other.rule.or(taken.rule);
+            }
+        }
+        Ok(taken)
+    }
+
+    fn other_methods(
+        &self,
+        found: Option<&Rule>,
+        asked: &Asked<'_>,
+        scratch: &mut Scratch,
+    ) -> Result<Vec<String>, Box<Worded>> {
+        let is_allowed = self.former.http.allows_override;
+        let form_rule = self.rule_with_form(found, asked, &scratch.segments);
+        let reader = form_rule.or(found.filter(|rule| rule.spares(asked)));
+        if reader.is_none() && !is_allowed {
+            return Ok(Vec::new());
+        }
+        let methods = read_methods(asked, form_rule);
+        let is_refused = !is_allowed && !matches!(methods.as_deref(), Ok([]));
+        let objection = match methods {
+            Err(worded) if worded.objection.fault == Fault::NeedsBody => return Err(worded),
+            Err(worded) if is_allowed || form_rule.is_some() => worded,
+            Ok(methods) if !is_refused => return Ok(methods),
+            // Where only the observing rule minds the field, the rules that enforce judge each method.
+            Ok(methods) if reader.is_some_and(|rule| rule.mode == Mode::Observe) => {
+                scratch.claims.object(refuse_field(reader));
+                return Ok(methods);
+            }
+            Ok(_) | Err(_) => refuse_field(reader).into(),
+        };
+        scratch.claims.object_in_words(*objection);
+        Ok(Vec::new())
+    }
+
+    /// A rule that reads forms, and fits the head. For a POST its methods don't count, because `_method` may name one.
+    fn rule_with_form(&self, found: Option<&Rule>, asked: &Asked<'_>, segments: &Segments) -> Option<&Rule> {
+        if !self.former.http.reads_forms {
+            return None;
+        }
+        let tried = &self.rules[..found.map_or(self.rules.len(), |rule| rule.index + 1)];
+        let fitting = tried.iter().filter(|rule| rule.reads_form()).filter(|rule| {
+            let head_fits = match rule.try_on(asked, segments) {
+                Tried::OtherMethod => {
+                    asked.request.method == "POST"
+                        && !rule.conditions.ask(asked, rule.fold_case).is_ruled_out()
+                }
+                tried => !tried.is_ruled_out(),
+            };
+            head_fits && rule.path.misfit(segments, rule.fold_case).is_none()
+        });
+        fitting.min_by_key(|rule| rule.mode == Mode::Observe)
+    }
+}
+
+/// The other methods that the request names, in capitals. The body counts only for a `form_rule`.
+fn read_methods(asked: &Asked<'_>, form_rule: Option<&Rule>) -> Result<Vec<String>, Box<Worded>> {
+    let values = match (form_rule, asked.content) {
+        (Some(rule), Content::Unread) => return Err(Objection::new(Fault::NeedsBody, Some(rule)).into()),
+        (Some(rule), Content::OverLimit) => return Err(rule.unreadable(InvalidValue(OVER_LIMIT.into()))),
+        (Some(_), Content::Whole(_)) => asked.select(&FIELD, FIELD.as_str()),
+        (Some(_), Content::Keys(_) | Content::InQuery) | (None, _) => asked.select_in_query(&FIELD, true),
+    };
+    let unclear = || {
+        Objection::new(
+            Fault::Invalid(Reason::MethodOverride, NO_METHOD),
+            form_rule.map(|rule| &rule.terms),
+        )
+    };
+    let fields = asked.request.fields.iter();
+    let in_head = fields
+        .filter(|field| overridden_by(field.name) == Some(Override::Method))
+        .map(|field| Value::Text(String::from_utf8_lossy(field.value)));
+    let mut methods = Vec::new();
+    for value in values.map_err(|_| unclear())?.into_iter().chain(in_head) {
+        let Value::Text(text) = value else {
+            return Err(unclear().into());
+        };
+        let method = text.trim().to_ascii_uppercase();
+        if method.is_empty() || method == asked.request.method || methods.contains(&method) {
+            continue;
+        }
+        if !is_field_name(&method) || methods.len() == METHODS_MAX {
+            return Err(unclear().into());
+        }
+        methods.push(method);
+    }
+    Ok(methods)
+}
+
+fn refuse_field(rule: Option<&Rule>) -> Objection {
+    let fault = Fault::Invalid(Reason::MethodOverride, IN_FIELD);
+    Objection::new(fault, rule.map(|rule| &rule.terms))
+}
+
+/// The objection to a header field that names another method.
+pub(super) fn refuse_header(rule: Option<&Rule>) -> Objection {
+    deny(Reason::MethodOverride, IN_HEADER, rule)
+}
+
+static FIELD: LazyLock<Selector> =
+    LazyLock::new(|| Selector::parse(Format::Form, "_method").expect("it is the name of a field"));
+
+const METHODS_MAX: usize = 4;
+const IN_HEADER: &str = "a header field asks the store for another method; with method_override: allow at the listener, \
+    the request is fenced under both methods";
+const IN_FIELD: &str = "the field _method asks the store for another method; with method_override: allow at the listener, \
+    the request is fenced under both methods";
+const NO_METHOD: &str =
+    "the request asks the store for another method, and the gate can't tell for which; name one method";

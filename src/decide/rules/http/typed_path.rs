@@ -1,0 +1,103 @@
+//! The captures of a path pattern that have a type, as in `/orders/{id:int}`.
+
+use std::borrow::Cow;
+
+use super::content::{InvalidValue, shown};
+use super::id_type::IdType;
+use super::path::Segments;
+use super::pattern::{Capture, Pattern};
+use super::segment::Segment;
+
+impl Pattern {
+    #[inline]
+    pub(super) fn has_types(&self) -> bool {
+        !self.typed.is_empty()
+    }
+
+    /// The first capture whose value has another type. The path must fit the pattern.
+    pub(super) fn misfit(&self, path: &Segments, fold_case: bool) -> Option<&Capture> {
+        self.typed.iter().find(|capture| {
+            let segment = path.at(capture.segment);
+            // With a `;`, the path is ambiguous, and gets that refusal when its resource is named.
+            let stem = segment.split(';').next().unwrap_or(segment);
+            capture.id_in(stem, fold_case).is_none()
+        })
+    }
+
+    pub(super) fn misfit_in_words(
+        &self,
+        capture: &Capture,
+        path: &Segments,
+        fold_case: bool,
+    ) -> InvalidValue {
+        let segment = path.at(capture.segment);
+        let value = capture.cut(segment, fold_case).unwrap_or(segment.into());
+        InvalidValue(format!(
+            "the path has {} where {} needs {}; if that is a route of the API, give it a rule with this fixed text",
+            shown(&value),
+            self.as_str(),
+            capture.id_type.map_or("an id", IdType::description)
+        ))
+    }
+
+    /// Whether this pattern is meant for a value that another pattern's typed capture has refused. It must have fixed text
+    /// or a type in that place.
+    pub(super) fn expects_other_than(&self, refused: &Capture) -> bool {
+        let has_type = self.typed.iter().any(|own| own.segment == refused.segment);
+        match self.single_segment(refused.segment) {
+            Some(Segment::Literal(_)) => true,
+            Some(Segment::Mixed(mixed)) => has_type || refused.sample() != mixed.sample(),
+            Some(Segment::Capture(_)) => has_type,
+            None => false,
+        }
+    }
+
+    /// Whether each path of `other` has values of the right types for this pattern.
+    pub(super) fn covers_types(&self, other: &Pattern) -> bool {
+        self.typed
+            .iter()
+            .all(|own| match other.single_segment(own.segment) {
+                Some(Segment::Literal(text)) => own.id_in(text, false).is_some(),
+                _ => other.typed.iter().any(|theirs| own.is_like(theirs)),
+            })
+    }
+
+    /// Whether the fixed text of `other` stands where this pattern needs an id, and can't be one.
+    pub(super) fn types_exclude(&self, other: &Pattern) -> bool {
+        let whole = self.typed.iter().filter(|own| own.is_whole());
+        whole
+            .filter_map(|own| own.id_type.zip(other.single_segment(own.segment)))
+            .any(|(id_type, segment)| match segment {
+                Segment::Literal(text) => id_type.name_of_text(text).is_none(),
+                Segment::Mixed(mixed) => mixed.sample().contains(|c| c != '\0' && !id_type.may_contain(c)),
+                Segment::Capture(_) => false,
+            })
+    }
+}
+
+impl Capture {
+    /// The name of the id in a segment. `None` if the capture has no type, or the value has another one.
+    pub(super) fn id_in<'s>(&self, segment: &'s str, fold_case: bool) -> Option<Cow<'s, str>> {
+        let id_type = self.id_type?;
+        match self.cut(segment, fold_case)? {
+            Cow::Borrowed(value) => id_type.name_of_text(value),
+            Cow::Owned(value) => Some(id_type.name_of_text(&value)?.into_owned().into()),
+        }
+    }
+
+    /// Whether both take the same values in the same place.
+    fn is_like(&self, other: &Capture) -> bool {
+        let place = |capture: &Capture| {
+            let index = capture.inside.as_ref().map(|(_, index)| *index);
+            (capture.segment, capture.sample(), index, capture.id_type)
+        };
+        place(self) == place(other)
+    }
+
+    /// The sample of its segment.
+    fn sample(&self) -> String {
+        self.inside
+            .as_ref()
+            .map_or("\0".into(), |(mixed, _)| mixed.sample())
+    }
+}

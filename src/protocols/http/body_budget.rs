@@ -1,0 +1,138 @@
+//! The memory for the bodies that the gate holds whole, for all listeners together. It counts the bytes that have come.
+//!
+//! When it is full, the oldest unfinished body loses its share. So clients that stop in the middle of their bodies can't
+//! keep others out.
+
+use std::collections::BTreeMap;
+use std::task::{Context, Poll, Waker};
+
+use parking_lot::Mutex;
+
+pub(super) static BUDGET: Budget = Budget::new();
+
+#[derive(Debug)]
+pub(super) struct Budget(Mutex<Shares>);
+
+#[derive(Debug)]
+struct Shares {
+    /// Of all shares, also the finished ones.
+    bytes: usize,
+    /// By their serial numbers, so the oldest is first.
+    unfinished: BTreeMap<u64, Unfinished>,
+    next_serial: u64,
+}
+
+#[derive(Debug, Default)]
+struct Unfinished {
+    bytes: usize,
+    waker: Option<Waker>,
+}
+
+/// The bytes of one body. Dropping it gives them back.
+#[derive(Debug)]
+pub(super) struct BodyShare<'b> {
+    budget: &'b Budget,
+    serial: u64,
+    /// 0 until the body is whole.
+    finished_bytes: usize,
+}
+
+/// The body has lost its share.
+#[derive(Debug)]
+pub(super) struct Evicted;
+
+impl Budget {
+    const fn new() -> Budget {
+        Budget(Mutex::new(Shares {
+            bytes: 0,
+            unfinished: BTreeMap::new(),
+            next_serial: 0,
+        }))
+    }
+
+    pub(super) fn begin(&self) -> BodyShare<'_> {
+        let mut shares = self.0.lock();
+        let serial = shares.next_serial;
+        shares.next_serial += 1;
+        shares.unfinished.insert(serial, Unfinished::default());
+        BodyShare {
+            budget: self,
+            serial,
+            finished_bytes: 0,
+        }
+    }
+}
+
+impl BodyShare<'_> {
+    /// Notes that the body has so many bytes now, and makes room for them in a budget of `bytes_max`.
+    pub(super) fn grow_to(&self, bytes: usize, bytes_max: usize) -> Result<(), Evicted> {
+        let mut shares = self.budget.0.lock();
+        let own = shares.unfinished.get_mut(&self.serial).ok_or(Evicted)?;
+        let before = std::mem::replace(&mut own.bytes, bytes);
+        shares.bytes = shares.bytes - before + bytes;
+        while shares.bytes > bytes_max {
+            // A body of which nothing has come would free nothing.
+            let mut holding = shares.unfinished.iter().filter(|(_, body)| body.bytes > 0);
+            let Some((&oldest, _)) = holding.next() else { break };
+            shares.remove(oldest).into_iter().for_each(Waker::wake);
+            if oldest == self.serial {
+                return Err(Evicted);
+            }
+        }
+        Ok(())
+    }
+
+    /// The body is whole, and keeps its share from now on.
+    pub(super) fn finish(&mut self) -> Result<(), Evicted> {
+        let own = self.budget.0.lock().unfinished.remove(&self.serial);
+        self.finished_bytes = own.ok_or(Evicted)?.bytes;
+        Ok(())
+    }
+
+    /// Ready when the unfinished body has lost its share.
+    pub(super) fn poll_evicted(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut shares = self.budget.0.lock();
+        let Some(own) = shares.unfinished.get_mut(&self.serial) else {
+            return Poll::Ready(());
+        };
+        own.waker = Some(cx.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Shares {
+    /// Takes an unfinished body's share away. Returns the waker of its task.
+    fn remove(&mut self, serial: u64) -> Option<Waker> {
+        let body = self.unfinished.remove(&serial)?;
+        self.bytes -= body.bytes;
+        body.waker
+    }
+}
+
+impl Drop for BodyShare<'_> {
+    fn drop(&mut self) {
+        let mut shares = self.budget.0.lock();
+        shares.remove(self.serial);
+        shares.bytes -= self.finished_bytes;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Budget;
+
+    #[test]
+    fn a_full_budget_evicts_the_oldest_body_that_is_unfinished_and_holds_bytes() {
+        let budget = Budget::new();
+        let [empty, mut whole, old, young] = [(); 4].map(|()| budget.begin());
+        whole.grow_to(40, 100).unwrap();
+        whole.finish().unwrap();
+        old.grow_to(40, 100).unwrap();
+        young.grow_to(40, 100).unwrap();
+        assert!(old.grow_to(41, 100).is_err());
+        assert!(young.grow_to(61, 100).is_err());
+        empty.grow_to(60, 100).unwrap();
+        drop((empty, whole, old, young));
+        assert_eq!(budget.0.lock().bytes, 0);
+    }
+}

@@ -1,0 +1,215 @@
+//! Collects a body that a rule reads, or that has the keys of S3's `DeleteObjects`. The gate compares no token and sends no
+//! byte before it has the whole body. So all of its resources pass or none, and a slow body delays no holder.
+
+use std::borrow::Cow;
+use std::future::poll_fn;
+use std::io;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::task::Poll;
+use std::time::Instant;
+
+use super::refusal::RefusedRequest;
+use super::{Client, Plan};
+use crate::base::{Buf, Reason};
+use crate::protocols::http::Gate;
+use crate::protocols::http::answer::Answer;
+use crate::protocols::http::body_budget::{BUDGET, BodyShare, Evicted};
+use crate::protocols::http::login::LoggedIn;
+use crate::protocols::http::side::{ClientSide, Next, Pulled};
+use crate::wire::delete_objects;
+use crate::wire::http1::{BodyReader, Framing, Piece, Version};
+
+/// A request that is judged again when its body has come.
+pub(super) struct AwaitedBody<'a> {
+    /// The head as the client has sent it.
+    pub(super) head: Vec<u8>,
+    pub(super) login: Option<LoggedIn<'a>>,
+    /// Where the body begins in the outbox.
+    pub(super) body_at: usize,
+}
+
+/// A limit at which the gate has stopped collecting. The body can still go on to the store, if its rule only observes.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Limit {
+    Size,
+    Budget,
+}
+
+/// Why a body has not come.
+enum Unreceived {
+    OverLimit(Limit),
+    Refused(Answer),
+    ClientLeft,
+}
+
+impl<'a, S: ClientSide> Client<'a, S> {
+    /// Reads the body into the outbox, and ends the request unless the rules let it through. Returns the body's share of
+    /// the budget.
+    pub(super) async fn await_body(
+        &mut self,
+        plan: &mut Plan<'a>,
+        awaited: Box<AwaitedBody<'a>>,
+    ) -> ControlFlow<Next, Box<BodyShare<'static>>> {
+        let mut share = Box::new(BUDGET.begin());
+        let judged = match self.receive(plan, awaited.body_at, &mut share).await {
+            Ok(()) => self.judge_again(plan, &awaited, None),
+            Err(Unreceived::OverLimit(limit)) => self.judge_again(plan, &awaited, Some(limit)),
+            Err(Unreceived::Refused(answer)) => Err(RefusedRequest {
+                answer,
+                facts: Some(plan.facts),
+                rule: plan.rule,
+            }),
+            Err(Unreceived::ClientLeft) => return Break(Next::Reset),
+        };
+        match judged {
+            Ok(()) => Continue(share),
+            Err(refused) => {
+                drop(share);
+                Break(self.refuse(refused).await)
+            }
+        }
+    }
+
+    async fn receive(
+        &mut self,
+        plan: &Plan<'a>,
+        body_at: usize,
+        share: &mut BodyShare<'_>,
+    ) -> Result<(), Unreceived> {
+        let facts = &plan.facts;
+        let bytes_max = bytes_max(self.gate);
+        if matches!(facts.framing, Framing::Length(length) if length > bytes_max as u64) {
+            return Err(Unreceived::OverLimit(Limit::Size));
+        }
+        if facts.expect_continue && facts.version == Version::V11 && !self.side.is_whole() {
+            self.side.proceed();
+        }
+        let mut payload = PayloadCount::new(facts.framing);
+        // A side only fills an outbox up to the size of one buffer.
+        let mut piece = Buf::default();
+        loop {
+            let framed = &self.space.outbox.filled()[body_at..];
+            if payload.count(framed) > bytes_max {
+                return Err(Unreceived::OverLimit(Limit::Size));
+            }
+            share.grow_to(framed.len(), self.gate.listener.added.max_buffered_body_bytes)?;
+            if self.side.is_whole() {
+                return Ok(share.finish()?);
+            }
+            piece.clear();
+            self.pull_piece(&mut piece, share).await?;
+            self.space.outbox.end().extend_from_slice(piece.filled());
+        }
+    }
+
+    /// Waits for more of the body, and meanwhile sends the `100 Continue`.
+    async fn pull_piece(&mut self, piece: &mut Buf, share: &BodyShare<'_>) -> Result<(), Unreceived> {
+        let deadline = Instant::now() + self.gate.settings.keys.limits.idle_timeout;
+        let has_left = |error: io::Error| error.kind() != io::ErrorKind::WouldBlock;
+        loop {
+            if !self.side.is_empty() && self.side.push().is_err_and(has_left) {
+                return Err(Unreceived::ClientLeft);
+            }
+            match self.side.pull(piece, self.gate).map_err(Unreceived::Refused)? {
+                Pulled::Moved => return Ok(()),
+                Pulled::Gone => return Err(Unreceived::ClientLeft),
+                Pulled::Blocked => {}
+            }
+            let ready = poll_fn(|cx| {
+                let can_push = !self.side.is_empty() && self.side.poll_push(cx).is_ready();
+                if share.poll_evicted(cx).is_ready() {
+                    Poll::Ready(Err(Evicted.into()))
+                } else if can_push || self.side.poll_pull(cx).is_ready() {
+                    Poll::Ready(Ok(()))
+                } else {
+                    let too_slow = || Unreceived::Refused(Answer::bad_request(408, TOO_SLOW));
+                    self.space.alarm.poll(cx, deadline).map(|()| Err(too_slow()))
+                }
+            });
+            ready.await?;
+        }
+    }
+}
+
+impl From<Evicted> for Unreceived {
+    fn from(_: Evicted) -> Unreceived {
+        Unreceived::OverLimit(Limit::Budget)
+    }
+}
+
+impl Limit {
+    pub(super) fn answer(self, gate: &Gate) -> Answer {
+        match self {
+            Limit::Size if gate.settings.keys.s3.is_some() => Answer::bad_request(413, TOO_MANY_KEYS),
+            Limit::Size => Answer::body_too_large(bytes_max(gate)),
+            Limit::Budget => Answer::new(Reason::Overloaded, BUDGET_IS_FULL),
+        }
+    }
+}
+
+fn bytes_max(gate: &Gate) -> usize {
+    match gate.settings.keys.s3 {
+        Some(_) => delete_objects::BODY_BYTES_MAX,
+        None => gate.listener.added.max_body_bytes,
+    }
+}
+
+/// Counts the payload of a growing body. The gate has written its chunks itself, so they are well-formed.
+struct PayloadCount {
+    reader: BodyReader,
+    /// How many of the framed bytes were read.
+    read: usize,
+    payload: usize,
+}
+
+impl PayloadCount {
+    fn new(framing: Framing) -> PayloadCount {
+        PayloadCount {
+            reader: BodyReader::new(framing, usize::MAX),
+            read: 0,
+            payload: 0,
+        }
+    }
+
+    fn count(&mut self, framed: &[u8]) -> usize {
+        while let Some(piece) = self.next(framed) {
+            self.payload += piece.len();
+        }
+        self.payload
+    }
+
+    fn next<'b>(&mut self, framed: &'b [u8]) -> Option<&'b [u8]> {
+        if self.reader.is_done() {
+            return None;
+        }
+        match self.reader.next(&framed[self.read..]).ok()? {
+            Piece::Data { skip, len } => {
+                self.read += skip + len;
+                Some(&framed[self.read - len..self.read])
+            }
+            Piece::NeedMore { skip } => {
+                self.read += skip;
+                None
+            }
+            Piece::End { .. } => None,
+        }
+    }
+}
+
+/// A whole body without its chunks.
+pub(super) fn payload(framed: &[u8], framing: Framing) -> Cow<'_, [u8]> {
+    if framing != Framing::Chunked {
+        return framed.into();
+    }
+    let mut chunks = PayloadCount::new(framing);
+    let mut payload = Vec::with_capacity(framed.len());
+    while let Some(piece) = chunks.next(framed) {
+        payload.extend_from_slice(piece);
+    }
+    payload.into()
+}
+
+const TOO_MANY_KEYS: &str = "the body of a DeleteObjects can have 2 MiB; delete fewer keys at once";
+const BUDGET_IS_FULL: &str = "the bodies that the gate reads have filled max_buffered_body_bytes, and this was the oldest \
+    unfinished one; try again";
+const TOO_SLOW: &str = "the body has paused for longer than idle_timeout";

@@ -1,0 +1,135 @@
+//! The keys of a listener that the released structs have no field for, and the checks of the rules that use them.
+
+use super::HttpKeys;
+use super::rule::RuleKeys;
+use crate::config::{BodySize, Choice, ReadRule, Reader};
+use crate::decide::rules::{FenceRule, ListOptions, Policy, Rule, earlier_overlaps};
+use crate::{section, words};
+
+section! {
+    /// How a listener reads spellings on which stores differ.
+    pub(crate) struct SpellingKeys = "a listener" {
+        /// keep is for a store that takes %2F for a character of its segment, as in a package's name. Resources keep
+        /// it as %2F. With refuse, the key paths decides.
+        encoded_slashes: Choice<EncodedSlashes> = "refuse",
+        /// allow takes a request that asks the store for another method, in a header field such as
+        /// X-HTTP-Method-Override or in _method. It is fenced under both methods.
+        method_override: Choice<MethodOverride> = "refuse",
+    }
+}
+
+section! {
+    /// The limit for bodies.
+    pub(crate) struct BodyLimitKeys = "limits" {
+        /// How large a body may be that a rule reads, also after gzip. Other bodies have no limit. Up to 1GiB.
+        max_body_bytes: BodySize = "1MiB",
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum EncodedSlashes {
+    Refuse,
+    Keep,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum MethodOverride {
+    Refuse,
+    Allow,
+}
+
+words! {
+    EncodedSlashes: "refuse" => EncodedSlashes::Refuse, "keep" => EncodedSlashes::Keep;
+    MethodOverride: "refuse" => MethodOverride::Refuse, "allow" => MethodOverride::Allow;
+}
+
+impl SpellingKeys {
+    pub(super) fn add_to(self, reader: &mut Reader) {
+        reader.added.keeps_slashes = self.encoded_slashes == EncodedSlashes::Keep;
+        reader.added.allows_override = self.method_override == MethodOverride::Allow;
+    }
+}
+
+impl BodyLimitKeys {
+    pub(super) fn add_to(self, reader: &mut Reader) {
+        reader.added.max_body_bytes = self.max_body_bytes;
+    }
+}
+
+type Read = ReadRule<RuleKeys, FenceRule>;
+
+/// Checks the added keys against the others.
+pub(super) fn check(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[Read], &[Rule])) -> ListOptions {
+    let mut options = ListOptions::of(rules);
+    options.keeps_slashes = reader.added.keeps_slashes;
+    options.allows_override = reader.added.allows_override;
+    if keys.s3.is_some() {
+        refuse_beside_s3(reader, keys, (read, rules));
+    }
+    if rules.iter().any(Rule::reads_body)
+        && reader.added.max_body_bytes > reader.added.max_buffered_body_bytes
+    {
+        let message = "is more than the top-level key max_buffered_body_bytes, which all bodies share; raise that one too";
+        reader.problem_at_key(&keys.limits.places, "max_body_bytes", message);
+    }
+    if rules.iter().any(|rule| rule.own_safe_methods().is_some()) {
+        warn_of_own_methods(reader, keys, (read, rules));
+    }
+    options
+}
+
+/// The gate knows itself which objects a request to S3 touches, and S3 compares their keys as texts.
+fn refuse_beside_s3(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[Read], &[Rule])) {
+    let message =
+        "is not for a listener with the key s3, which finds the objects of each request itself; remove it";
+    for (key, is_set) in [
+        ("encoded_slashes", reader.added.keeps_slashes),
+        ("method_override", reader.added.allows_override),
+    ] {
+        if is_set {
+            reader.problem_at_key(&keys.places, key, message);
+        }
+    }
+    for (ReadRule { keys, .. }, rule) in read.iter().zip(rules) {
+        let matches = &keys.r#match.places;
+        if let Some(key) = keys.places.first_of(&["captures", "safe_methods"]) {
+            reader.problem_at_key(&keys.places, key, message);
+        } else if let Some(key) = matches.first_of(&["json", "xml", "form"]) {
+            reader.problem_at_key(matches, key, message);
+        } else if rule.has_typed_ids() {
+            let message = "S3 takes 7 and 007 for two keys, so its rules have no types; remove the type";
+            reader.problem_at_value(matches, "path", message);
+        }
+    }
+}
+
+/// Warns where a request that a rule takes for a write can still pass as a read.
+fn warn_of_own_methods(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[Read], &[Rule])) {
+    let at_listener: Vec<&str> = keys.safe_methods.iter().map(|method| &*method.value).collect();
+    let reads_pass = keys.unmatched.reads == Policy::Pass && at_listener.contains(&"GET");
+    let all = read
+        .iter()
+        .zip(rules)
+        .zip(earlier_overlaps(rules, EARLIER_RULES_MAX));
+    for ((read, rule), earlier) in all.filter(|((_, rule), _)| rule.own_safe_methods().is_some()) {
+        let is_safe = |method| rule.is_safe(method, |_| true);
+        let mut warn = |message: &str| reader.warn_at_key(&read.keys.places, "safe_methods", message);
+        if !is_safe("GET") && reads_pass {
+            warn(OTHER_SPELLINGS);
+        }
+        if !is_safe("GET") && is_safe("HEAD") {
+            warn("most frameworks run the code of a GET for a HEAD too; if a GET writes here, remove HEAD");
+        }
+        let hidden = |first: &&Rule| Some((first.name.clone(), first.hidden_write(rule, &at_listener)?));
+        if let Some((first, method)) = earlier.iter().find_map(hidden) {
+            warn(&format!(
+                "rule {first:?} takes each {method} here first, as a read; put this rule before it"
+            ));
+        }
+    }
+}
+
+/// The bound keeps the time linear.
+const EARLIER_RULES_MAX: usize = 64;
+const OTHER_SPELLINGS: &str = "a GET is a write here, but one to another spelling of this path, such as /PAGE or /page/x, \
+    passes as a read, and the store may take it; set unmatched: { reads: deny }, and give each read a rule";
