@@ -5,7 +5,7 @@ use std::process::Command;
 
 use crate::harness::backends::run;
 use crate::harness::gate::{
-    Ask, Conn, Gate, Pki, RawBackend, Setup, ask, h2, program, put, read_head, read_rest,
+    Ask, Conn, Gate, OK, Pki, RawBackend, Setup, ask, h2, program, put, read_head, read_rest,
 };
 use crate::harness::programs::with_clients;
 
@@ -105,5 +105,23 @@ fn under_hold_a_location_leads_back_to_the_local_port() {
             .args(["--", "sh", "-exc", with_clients(script)])
             .env("SSL_CERT_FILE", pki.path("ca.pem"));
         run(&mut hold).is_fine();
+    }
+}
+
+#[test]
+fn init_says_what_it_assumes_of_an_http_store() {
+    let (backend, _received) = RawBackend::answering(OK);
+    let folder = tempfile::tempdir().unwrap();
+    let mut init = Command::new(program());
+    init.args(["init", &format!("http://127.0.0.1:{}", backend.port)]);
+    let output = init.current_dir(folder.path()).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    for words in [
+        "a read changes nothing",
+        "safe_methods",
+        "as from a WSDL",
+        "--catch",
+    ] {
+        assert!(said.contains(words), "{words}: {said}");
     }
 }

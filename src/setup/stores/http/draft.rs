@@ -124,9 +124,20 @@ async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result
             }
         ));
     }
+    note_assumptions(draft, &url.address());
     let lock_down = draft.lock_down_key(web_server(draft, &folders[0]).is_none());
     let address = draft.listener(&name, 8080, lock_down.and(keys));
     Ok((name, address))
+}
+
+/// No read of `init` can show whether these hold.
+fn note_assumptions(draft: &mut Draft, store: &str) {
+    draft.steps.risk(format!(
+        "{store}: the gate assumes that a read changes nothing. If a GET can write there, take it out of safe_methods."
+    ));
+    draft.steps.risk(format!(
+        "{store}: with upstream.host, a client that follows addresses in bodies, as from a WSDL, leaves the gate. It needs --catch."
+    ));
 }
 
 fn all_rules(draft: &mut Draft, listener: &str, folders: &[Location<'_>]) -> Vec<Yaml> {
