@@ -124,7 +124,7 @@ fn wait(claims: &Claims, keeper: &Keeper) -> Option<Wait> {
             Some((Awaited::Session, _)) => Wait::OldSession,
             Some((Awaited::EarlierRun, _)) => Wait::EarlierRun,
             Some((Awaited::Gates, _)) => Wait::OtherGates,
-            Some((Awaited::AbandonedWrite, _)) => Wait::OlderWrites,
+            Some((Awaited::AbandonedWrite | Awaited::Closed(_), _)) => Wait::OlderWrites,
             None if matches!(step, Step::Draining) => Wait::OlderWrites,
             None => Wait::Marks,
         })

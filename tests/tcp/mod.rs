@@ -13,3 +13,4 @@ mod sessions;
 mod silent_address;
 mod slow_peers;
 mod standby;
+mod store_closes;

@@ -21,14 +21,14 @@ use crate::harness::pages::{blocks, page, section};
 use crate::harness::poll::wait_until_listening;
 
 /// A server in a child process. It is killed on drop.
-struct Server {
+pub(super) struct Server {
     _folder: TempDir,
-    port: u16,
+    pub(super) port: u16,
     child: Child,
 }
 
 impl Server {
-    fn start(command: impl FnOnce(&Path, u16) -> Command) -> Server {
+    pub(super) fn start(command: impl FnOnce(&Path, u16) -> Command) -> Server {
         let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
         let child = command(folder.path(), port)
             .stdin(Stdio::null())

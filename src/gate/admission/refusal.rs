@@ -157,13 +157,14 @@ impl Refusal {
         else {
             return self;
         };
-        self.detail += match awaited {
-            Awaited::Session => ", and waits for the end of an old session at the store",
-            Awaited::EarlierRun => ", and waits for the writes of a gate that has not stopped cleanly",
-            Awaited::Gates => ", and waits for another gate",
+        self.detail += &match awaited {
+            Awaited::Session => ", and waits for the end of an old session at the store".into(),
+            Awaited::EarlierRun => ", and waits for the writes of a gate that has not stopped cleanly".into(),
+            Awaited::Gates => ", and waits for another gate".into(),
             Awaited::AbandonedWrite => {
-                ", and waits for a write whose client has left; `fencegate fences show` names it"
+                ", and waits for a write whose client has left; `fencegate fences show` names it".into()
             }
+            Awaited::Closed(closed) => format!(", and waits for settle_after: {closed}"),
         };
         self.about(asks, index)
     }

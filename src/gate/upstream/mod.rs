@@ -460,6 +460,13 @@ impl Conn {
         self.stream.tcp_info().is_some_and(|info| info.unsent > 0)
     }
 
+    /// After the backend's end: whether it has acknowledged all bytes, and has sent no reset. A Unix socket that is
+    /// closed with unread bytes gives an error in place of an end.
+    pub(crate) fn has_delivered_all(&self) -> bool {
+        let is_delivered = |info: TcpInfo| info.is_alive && !info.has_queue();
+        self.stream.tcp_socket().is_none() || self.stream.tcp_info().is_some_and(is_delivered)
+    }
+
     /// Closes a connection in order, instead of resetting it. Nothing may be under way on it.
     pub fn close(mut self) {
         (self.silence, self.registration) = (None, None);

@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use parking_lot::Mutex;
 
+pub(crate) use self::interrupted::ClosedSession;
 use self::interrupted::Interrupted;
 use super::in_use::InUse;
 use crate::decide::fence::Key;
@@ -70,6 +71,7 @@ pub(crate) enum Awaited {
     EarlierRun,
     Gates,
     AbandonedWrite,
+    Closed(ClosedSession),
 }
 
 impl Doubts {
@@ -331,8 +333,11 @@ impl Doubts {
     /// What a change of this resource waits for, and why.
     pub(super) fn awaited(&self, key: Key, resource: &str) -> Option<(Awaited, String)> {
         let now = Instant::now();
-        if let Some(why) = self.why_lost(key, now).or_else(|| self.interrupted.why(key, now)) {
+        if let Some(why) = self.why_lost(key, now) {
             return Some((Awaited::Session, why));
+        }
+        if let Some(awaited) = self.interrupted.why(key, now) {
+            return Some(awaited);
         }
         if let Some(why) = self.why_unclean_run(resource, now) {
             return Some((Awaited::EarlierRun, why));

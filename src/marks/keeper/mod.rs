@@ -58,8 +58,8 @@ pub(crate) use self::admission::Begun;
 pub use self::admission::{Admission, Admitted, WaitLimit};
 pub use self::ask::{Ask, Refused};
 pub use self::current::CurrentKeeper;
-pub(crate) use self::doubts::Awaited;
 use self::doubts::Doubts;
+pub(crate) use self::doubts::{Awaited, ClosedSession};
 use self::fences::Fences;
 pub use self::flight::{Cut, Flight, Lost, Watch};
 use self::floors::FloorWriter;
@@ -303,6 +303,17 @@ impl Keeper {
     ) {
         let keys = resources.map(|name| self.fences.key(name));
         self.doubts.interrupted.tell(listener, keys, settle_after, why);
+    }
+
+    /// Tells operators why a closed session on these resources is in doubt for `settle_after`.
+    pub(crate) fn tell_closed<'r>(
+        &self,
+        resources: impl Iterator<Item = &'r str>,
+        settle_after: Duration,
+        closed: ClosedSession,
+    ) {
+        let keys = resources.map(|name| self.fences.key(name));
+        self.doubts.interrupted.tell_closed(keys, settle_after, closed);
     }
 
     /// Whether no write may still take effect. If this is true when all listeners are closed, the stop is

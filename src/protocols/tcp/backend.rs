@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::destination::is_local;
 use crate::base::addresses::{Addresses, Hosts};
 use crate::config::{
-    Choice, Form, Item, Key, Kind, List, Map, Optional, Places, Positive, Reader, Section, Shape, Target,
-    TcpUrl, UpstreamKeys, Url,
+    Choice, Flag, Form, Item, Key, Kind, List, Map, Optional, Places, Positive, Reader, Section, Shape,
+    Target, TcpUrl, UpstreamKeys, Url,
 };
 use crate::decide::rules::{Missing, TcpResource, TcpRule};
 use crate::{scalars, section, words};
@@ -25,6 +25,9 @@ section! {
         /// What a session is when the store has closed it. in_doubt is for a store that closes while it still works
         /// on a request: a new holder then waits for settle_after.
         after_close: Choice<AfterClose> = "settled",
+        /// true: a store that has taken all bytes of a session and closes it first is done with it, as memcached is
+        /// after quit. With false, a new holder then waits for settle_after.
+        store_may_close: Flag = "false",
         /// v2 tells the store the client's address in a PROXY header.
         proxy_protocol: Choice<ProxyProtocol> = "none",
         ..shared: UpstreamKeys,
@@ -47,6 +50,7 @@ pub struct TcpUpstreamKeys {
     /// Empty if there is one backend.
     pub(super) destinations: Vec<Addresses>,
     pub(super) after_close: AfterClose,
+    pub(super) store_may_close: bool,
 }
 
 /// What the backend proves when it closes a session after the end of its input.
@@ -91,6 +95,10 @@ fn nodes(text: &str) -> Result<Addresses, String> {
 
 impl BackendKeys {
     fn check(self, reader: &mut Reader) -> Option<TcpUpstreamKeys> {
+        if self.store_may_close && self.after_close == AfterClose::InDoubt {
+            let message = "can't be true together with after_close: in_doubt, which says that the store works on after it has closed; keep one of them";
+            reader.problem_at_key(&self.places, "store_may_close", message);
+        }
         Some(TcpUpstreamKeys {
             url: self.url(reader)?,
             places: self.places,
@@ -98,6 +106,7 @@ impl BackendKeys {
             proxy_protocol: self.proxy_protocol,
             shared: self.shared,
             after_close: self.after_close,
+            store_may_close: self.store_may_close,
             destinations: self.destinations.unwrap_or_default(),
         })
     }

@@ -6,8 +6,10 @@
 //! once the backend has closed its side after that. Any other end leaves a doubt. If some bytes had been read
 //! that the backend's socket has not taken, the connection is reset, because an end would make the stream
 //! look whole. A Unix socket has no reset, so there the backend reads a normal end.
+//! `store_end.rs` says what the backend's end proves, also if it comes first.
 
 mod relay_buf;
+mod store_end;
 mod wait;
 
 use std::io;
@@ -15,7 +17,7 @@ use std::pin::pin;
 use std::time::Instant;
 
 use self::relay_buf::RelayBuf;
-use super::backend::AfterClose;
+use self::store_end::StoreEnd;
 use super::{Settings, Subject};
 use crate::base::{Buf, Reason};
 use crate::gate::upstream::{Conn, Sent};
@@ -77,14 +79,10 @@ enum Up {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Down {
     Open,
-    /// The backend has closed its side. `settles`: our side was ended before.
-    Ended {
-        settles: bool,
-    },
+    /// The backend has closed its side.
+    Ended(StoreEnd),
     /// The client has got the end too.
-    Told {
-        settles: bool,
-    },
+    Told(StoreEnd),
 }
 
 /// Why a session can't go on.
@@ -269,9 +267,7 @@ impl<'a, 'k> Session<'a, 'k> {
         }
         match self.reply.read_backend(&mut self.conn) {
             Ok(0) => {
-                // The backend can't have read an end that still waits in our kernel.
-                let settles = matches!(self.up, Up::Ended(_)) && !self.conn.has_unsent();
-                self.down = Down::Ended { settles };
+                self.take_store_end();
                 Ok(true)
             }
             Ok(_) => Ok(true),
@@ -295,14 +291,14 @@ impl<'a, 'k> Session<'a, 'k> {
                 }
             }
         }
-        if let Down::Ended { settles } = self.down
+        if let Down::Ended(end) = self.down
             && self.reply.is_empty()
         {
             // If the backend has refused bytes, the client must not see an end in order.
             if self.up != Up::Refused && client.end_writes().is_err() {
                 self.drop_client();
             }
-            self.down = Down::Told { settles };
+            self.down = Down::Told(end);
             return true;
         }
         moved
@@ -369,20 +365,12 @@ impl<'a, 'k> Session<'a, 'k> {
 
     /// Ends the flight once both sides have ended. The client may take longer to read the rest.
     fn settle(&mut self) {
-        let (Up::Ended(_), Down::Ended { settles } | Down::Told { settles }) = (self.up, self.down) else {
+        let (Up::Ended(_), Down::Ended(end) | Down::Told(end)) = (self.up, self.down) else {
             return;
         };
         self.watch = None;
-        let trusts_close = |settings: &Settings| settings.keys.upstream.after_close == AfterClose::Settled;
-        match self.flight.take() {
-            Some(flight) if settles && self.subject.gate.is_still(trusts_close) => flight.settle(),
-            Some(flight) if settles => self.subject.lose(flight, "after-close"),
-            // It may have closed its side before it had read everything.
-            Some(flight) => {
-                self.conn.allow_no_pause();
-                self.subject.lose(flight, Reason::UpstreamFailed.as_str());
-            }
-            None => {}
+        if let Some(flight) = self.flight.take() {
+            self.end_flight(flight, end);
         }
     }
 
@@ -390,8 +378,8 @@ impl<'a, 'k> Session<'a, 'k> {
     fn is_over(&self) -> bool {
         let client_has_all = match self.down {
             Down::Open => false,
-            Down::Ended { .. } => self.client.is_none(),
-            Down::Told { .. } => true,
+            Down::Ended(_) => self.client.is_none(),
+            Down::Told(_) => true,
         };
         client_has_all && matches!(self.up, Up::Ended(_) | Up::Refused)
     }
@@ -423,6 +411,9 @@ impl<'a, 'k> Session<'a, 'k> {
         };
         self.subject.gate.upstream_failures().count(reason);
         if let Some(flight) = self.flight.take() {
+            if let Down::Ended(end) | Down::Told(end) = self.down {
+                end.explain_doubt(self.subject, &flight);
+            }
             self.subject.lose(flight, reason.as_str());
         }
         match stop {

@@ -1,4 +1,4 @@
-//! Why writes are in doubt although they have an answer. It is only for people: no decision depends on it.
+//! Why writes are in doubt although no answer is lost. It is only for people: no decision depends on it.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -6,18 +6,43 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
+use super::Awaited;
 use crate::decide::fence::Key;
 use crate::observe::paced;
 
-/// The latest reason of each resource, and the end of its doubt.
+/// The latest cause of each resource, and the end of its doubt.
 #[derive(Debug, Default)]
-pub(crate) struct Interrupted(Mutex<HashMap<Key, (Arc<str>, Instant)>>);
+pub(crate) struct Interrupted(Mutex<HashMap<Key, (Cause, Instant)>>);
+
+#[derive(Clone, Debug)]
+enum Cause {
+    /// The write has its answer, and this says why its work may go on.
+    Running(Arc<str>),
+    Closed(ClosedSession),
+}
+
+/// Why a session of plain TCP is in doubt although the store has closed it in order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum ClosedSession {
+    #[error(
+        "the store has closed a session before its client did; if the store is done with it then, set upstream.store_may_close: true"
+    )]
+    ByStoreFirst,
+    #[error("the store may still work on a closed session, as upstream.after_close: in_doubt says")]
+    Distrusted,
+}
 
 impl Interrupted {
-    pub(super) fn why(&self, key: Key, now: Instant) -> Option<String> {
+    pub(super) fn why(&self, key: Key, now: Instant) -> Option<(Awaited, String)> {
         let all = self.0.lock();
-        let (why, _) = all.get(&key).filter(|(_, until)| now < *until)?;
-        Some(format!("an answered write may still take effect: {why}"))
+        let (cause, _) = all.get(&key).filter(|(_, until)| now < *until)?;
+        Some(match cause {
+            Cause::Running(why) => (
+                Awaited::Session,
+                format!("an answered write may still take effect: {why}"),
+            ),
+            Cause::Closed(closed) => (Awaited::Closed(*closed), closed.to_string()),
+        })
     }
 
     /// Tells operators why a write on these resources is in doubt for `settle_after`.
@@ -34,12 +59,26 @@ impl Interrupted {
             why = &**why,
             "an answered write may still take effect: new holders wait for settle_after"
         );
+        self.record(resources, settle_after, &Cause::Running(Arc::clone(why)));
+    }
+
+    /// The same for a closed session, without a line in the log.
+    pub(crate) fn tell_closed(
+        &self,
+        resources: impl Iterator<Item = Key>,
+        settle_after: Duration,
+        closed: ClosedSession,
+    ) {
+        self.record(resources, settle_after, &Cause::Closed(closed));
+    }
+
+    fn record(&self, resources: impl Iterator<Item = Key>, settle_after: Duration, cause: &Cause) {
         let (mut all, now) = (self.0.lock(), Instant::now());
         for key in resources {
             if all.len() == all.capacity() {
                 all.retain(|_, (_, until)| now < *until);
             }
-            all.insert(key, (Arc::clone(why), now + settle_after));
+            all.insert(key, (cause.clone(), now + settle_after));
         }
     }
 }

@@ -1,0 +1,92 @@
+//! What it proves that the backend has closed its side of a session: `after_close` and `store_may_close`.
+
+use std::time::Instant;
+
+use super::{Down, Session, Up};
+use crate::base::Reason;
+use crate::marks::keeper::{ClosedSession, Flight};
+use crate::observe::paced;
+use crate::protocols::tcp::backend::AfterClose;
+use crate::protocols::tcp::{Settings, Subject};
+
+/// When the backend has closed its side.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StoreEnd {
+    /// After the end of its input.
+    AfterOurs,
+    /// Before the end of its input, but after it had taken all bytes until then.
+    First,
+    /// While bytes or our end were still on their way to it.
+    Early,
+}
+
+impl Session<'_, '_> {
+    /// The backend has just closed its side.
+    pub(super) fn take_store_end(&mut self) {
+        let end = match self.up {
+            // The backend can't have read an end that still waits in our kernel.
+            Up::Ended(_) if !self.conn.has_unsent() => StoreEnd::AfterOurs,
+            Up::Open if self.outbox.is_empty() && self.conn.has_delivered_all() => StoreEnd::First,
+            Up::Open | Up::Ending | Up::Ended(_) | Up::Refused => StoreEnd::Early,
+        };
+        self.down = Down::Ended(end);
+        if end == StoreEnd::First && self.subject.gate.is_still(store_may_close) {
+            // The flight ends now, so no later byte of the client may reach the backend.
+            let _may_be_gone = self.conn.end_writes();
+            self.up = Up::Ended(Instant::now());
+            self.watch = None;
+            if let Some(flight) = self.flight.take() {
+                flight.settle();
+            }
+        }
+    }
+
+    /// Both sides have ended.
+    pub(super) fn end_flight(&self, flight: Flight<'_>, end: StoreEnd) {
+        let reason = match end {
+            StoreEnd::AfterOurs if self.subject.gate.is_still(trusts_close) => return flight.settle(),
+            StoreEnd::AfterOurs => "after-close",
+            // It may have closed its side before it had read everything.
+            StoreEnd::First | StoreEnd::Early => {
+                self.conn.allow_no_pause();
+                Reason::UpstreamFailed.as_str()
+            }
+        };
+        end.explain_doubt(self.subject, &flight);
+        self.subject.lose(flight, reason);
+    }
+}
+
+impl StoreEnd {
+    /// Tells operators which key decides about the doubt that this flight is going to leave.
+    pub(super) fn explain_doubt(self, subject: &Subject<'_>, flight: &Flight<'_>) {
+        if !flight.is_fenced_write() || !flight.is_committed() {
+            return;
+        }
+        let gate = subject.gate;
+        let closed = match (self, gate.is_still(trusts_close)) {
+            (StoreEnd::Early, _) | (StoreEnd::AfterOurs, true) => return,
+            (StoreEnd::First | StoreEnd::AfterOurs, false) => ClosedSession::Distrusted,
+            (StoreEnd::First, true) => ClosedSession::ByStoreFirst,
+        };
+        if closed == ClosedSession::ByStoreFirst {
+            paced!(
+                warn,
+                listener = &*gate.listener.name,
+                resource = subject.scratch.claim(0).map(|claim| claim.resource),
+                "new holders wait for settle_after: {closed}"
+            );
+        }
+        let resources = subject.scratch.claims.enforced().map(|claim| claim.resource);
+        let keeper = gate.current_keeper.get();
+        keeper.tell_closed(resources, gate.settle_after(), closed);
+    }
+}
+
+fn trusts_close(settings: &Settings) -> bool {
+    settings.keys.upstream.after_close == AfterClose::Settled
+}
+
+fn store_may_close(settings: &Settings) -> bool {
+    settings.keys.upstream.store_may_close
+}
