@@ -19,6 +19,8 @@ mod lock_names;
 mod long_requests;
 pub mod merges;
 mod new_settings;
+mod old_clients;
+mod old_servers;
 mod one_reading;
 mod open_sessions;
 mod passing;

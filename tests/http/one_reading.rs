@@ -276,7 +276,7 @@ const FIELDS: &[(&[&str], Fate, InH2)] = &[
         No,
     ),
     (
-        &["Upgrade: TLS/1.0", "Connection: Upgrade"],
+        &["Upgrade: TLS/1.0, TLSX", "Connection: Upgrade"],
         Refused(403, "upgrade-refused"),
         No,
     ),
@@ -493,7 +493,6 @@ const REFUSED_RAW: &[(u16, &str)] = &[
         400,
         "PUT http://a/orders/1 HTTP/1.1\r\nHost: a\r\nHost: a\r\nFencing-Token: 9\r\n\r\n",
     ),
-    (400, "PUT /orders/1 HTTP/1.0\r\nFencing-Token: 9\r\n\r\n"),
     (
         400,
         "PUT /orders/1 HTTP/1.1\r\nHost: [::1\r\nFencing-Token: 9\r\n\r\n",

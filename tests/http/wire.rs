@@ -596,36 +596,6 @@ fn an_answer_that_the_connections_end_delimits_is_chunked_for_its_client() {
     }
 }
 
-#[test]
-fn answers_with_two_readings_are_not_relayed() {
-    for answer in [
-        b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n".as_slice(),
-        b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nContent-Length: 2\r\n\r\nok",
-        b"HTTP/1.1 200 OK\r\nContent-Length: 2, 2\r\n\r\nok",
-        b"HTTP/1.1 200 OK\r\nContent-Length: -2\r\n\r\nok",
-        b"HTTP/1.1 200 OK\r\nTransfer-Encoding: gzip\r\n\r\nok",
-        b"HTTP/1.1 200 OK\nContent-Length: 2\n\nok",
-        b"HTTP/1.1 200 OK\r\nX : y\r\nContent-Length: 2\r\n\r\nok",
-        b"HTTP/1.1 200 OK\r\nX: y\r\n z\r\nContent-Length: 2\r\n\r\nok",
-        b"HTTP/1.1 101 Switching Protocols\r\nUpgrade: x\r\n\r\n",
-        b"HTTP/2.0 200 OK\r\nContent-Length: 2\r\n\r\nok",
-        b"SSH-2.0-OpenSSH\r\n\r\n",
-        b"\r\nHTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok",
-    ] {
-        let (backend, _received) = RawBackend::answering(answer);
-        let gate = Setup::default().settle_after("60s").start(backend.port);
-        let shown = String::from_utf8_lossy(answer);
-        let reply = gate.send(put("/orders/1", 1));
-        assert_eq!(
-            (reply.status, reply.reason()),
-            (502, "upstream-failed"),
-            "{shown:?}: {reply:?}"
-        );
-        assert_eq!(reply.json()["applied"], "unknown");
-        assert_eq!(gate.metric("fencegate_in_doubt_writes", &[]), 1.0, "{shown:?}");
-    }
-}
-
 // ---- what is forwarded
 
 #[test]

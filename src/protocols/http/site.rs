@@ -8,7 +8,7 @@ use super::answer::Answer;
 use super::redirect::Origin;
 use crate::base::Reason;
 use crate::base::url::Host;
-use crate::config::Listener;
+use crate::config::{Listener, Target, Url};
 use crate::wire::http1::trailer_fields;
 
 /// The name and the scheme under which the backend is asked.
@@ -77,6 +77,20 @@ impl Site<'_> {
                 None => Some(format!("/{}", rest.strip_prefix('/').unwrap_or(rest))),
             }
         })
+    }
+}
+
+/// For a client of HTTP/1.0 that has named no host: the head asks for the store by the name in its URL.
+#[cold]
+pub(super) fn name_store_in(head: &mut Vec<u8>, store: &Url) {
+    let Target::Tcp { .. } = store.target else { return };
+    let url = store.to_string();
+    let usual_port = if store.scheme == "https" { ":443" } else { ":80" };
+    let address = url.split_once("://").map_or(&*url, |(_, address)| address);
+    let host = address.strip_suffix(usual_port).unwrap_or(address);
+    if let Some(changed) = with_fields(head, |name, _| (name == "host").then(|| host.to_owned())) {
+        head.clear();
+        head.extend_from_slice(&changed);
     }
 }
 

@@ -1,8 +1,11 @@
 //! Reading a body piece by piece out of a buffer that the caller fills. Chunks are read strictly, and their
 //! extensions are dropped. Trailers are checked as a whole. Payload is never copied.
 
+mod lenient;
+
 use std::ops::Range;
 
+use self::lenient::Leniency;
 use super::Framing;
 use super::fields::is_forbidden_in_trailers;
 use super::head::{ends_lines_with_crlf, find_head_end};
@@ -68,6 +71,10 @@ enum State {
         digits: u8,
         size: u64,
     },
+    /// Blanks after a size, which only a lenient reader takes.
+    Blanks {
+        size: u64,
+    },
     Extension {
         size: u64,
         bytes: u32,
@@ -83,12 +90,22 @@ enum State {
     Done,
 }
 
+impl State {
+    fn after_size_line(size: u64) -> State {
+        match size {
+            0 => State::Trailers { seen: 0 },
+            left => State::Payload { left, in_chunk: true },
+        }
+    }
+}
+
 /// Reads one body. [`Piece`] says what to do after each [`BodyReader::next`].
 #[derive(Clone, Debug)]
 pub struct BodyReader {
     state: State,
     trailer_bytes_max: usize,
     extension_bytes: u32,
+    leniency: Leniency,
 }
 
 impl BodyReader {
@@ -108,6 +125,7 @@ impl BodyReader {
             state,
             trailer_bytes_max,
             extension_bytes: 0,
+            leniency: Leniency::Forbidden,
         }
     }
 
@@ -191,7 +209,10 @@ impl BodyReader {
                     return Ok(Piece::Data { skip: at, len });
                 }
                 _ => {
-                    self.state = self.framing_byte(buf[at])?;
+                    self.state = match self.framing_byte(buf[at]) {
+                        Ok(state) => state,
+                        Err(error) => self.odd_framing_byte(buf[at], error)?,
+                    };
                     at += 1;
                 }
             }
@@ -214,11 +235,12 @@ impl BodyReader {
             (State::Size { digits: 0, .. }, _) => Err(BodyError::Chunk("no size")),
             (State::Size { size, .. } | State::Extension { size, .. }, b'\r') => Ok(State::SizeLf { size }),
             (State::Size { size, .. }, b';') => self.extension_byte(size, 0),
-            (State::Size { .. }, _) => Err(BodyError::Chunk("a size that is not hexadecimal")),
+            (State::Size { .. } | State::Blanks { .. }, _) => {
+                Err(BodyError::Chunk("a size that is not hexadecimal"))
+            }
             (State::Extension { size, bytes }, b'\t' | b' '..=b'~') => self.extension_byte(size, bytes),
             (State::Extension { .. }, _) => Err(BodyError::Chunk("a control byte in an extension")),
-            (State::SizeLf { size: 0 }, b'\n') => Ok(State::Trailers { seen: 0 }),
-            (State::SizeLf { size: left }, b'\n') => Ok(State::Payload { left, in_chunk: true }),
+            (State::SizeLf { size }, b'\n') => Ok(State::after_size_line(size)),
             (State::PayloadCr, b'\r') => Ok(State::PayloadLf),
             (State::PayloadLf, b'\n') => Ok(State::Size { digits: 0, size: 0 }),
             (State::SizeLf { .. } | State::PayloadCr | State::PayloadLf, _) => {
@@ -250,7 +272,7 @@ impl BodyReader {
             });
         }
         if section.first() == Some(&b'\n') {
-            return Err(BodyError::Trailer("a bare LF"));
+            return self.odd_trailers(&section[..1], at, BodyError::Trailer("a bare LF"));
         }
         let end = find_head_end(section, seen);
         if end.unwrap_or(section.len()) > self.trailer_bytes_max {
@@ -260,7 +282,9 @@ impl BodyReader {
             self.state = State::Trailers { seen: section.len() };
             return Ok(Piece::NeedMore { skip: at });
         };
-        check_trailers(&section[..end])?;
+        if let Err(error) = check_trailers(&section[..end]) {
+            return self.odd_trailers(&section[..end], at, error);
+        }
         self.state = State::Done;
         Ok(Piece::End {
             consumed: at + end,

@@ -21,7 +21,7 @@ pub(super) struct Found<'b> {
     pub close: bool,
     pub keep_alive: bool,
     pub expect_continue: bool,
-    /// Upgrade names another protocol than `h2c`.
+    /// Upgrade names another protocol than `h2c` and TLS.
     pub wants_upgrade: bool,
     pub has_forwarded_proto: bool,
     /// NTLM or Negotiate: the connection as a whole is authenticated.
@@ -287,6 +287,11 @@ fn read_length(value: &[u8]) -> Result<u64, HeadError> {
     }
 }
 
+/// Whether the value of a Connection field would be taken.
+pub(super) fn is_sound_connection(value: &[u8]) -> bool {
+    Found::default().take_connection(value).is_ok()
+}
+
 /// Fields that a Connection field must not take out of the request.
 fn must_go_on(name: &str) -> bool {
     name.eq_ignore_ascii_case("authorization")
@@ -296,9 +301,16 @@ fn must_go_on(name: &str) -> bool {
         )
 }
 
-/// The protocols that an Upgrade field names, without `h2c`: the gate never lets that one through.
+/// The protocols that an Upgrade field names, without `h2c` and TLS. Clients offer these two with plain
+/// requests, and go on without them. Inside them, the gate would see no request.
 pub(super) fn upgrades(value: &[u8]) -> impl Iterator<Item = &[u8]> {
-    elements(value).filter(|protocol| !protocol.eq_ignore_ascii_case(b"h2c"))
+    elements(value).filter(|protocol| !protocol.eq_ignore_ascii_case(b"h2c") && !is_tls(protocol))
+}
+
+/// `TLS`, with any version or without one.
+fn is_tls(protocol: &[u8]) -> bool {
+    let name = protocol.split(|b| *b == b'/').next();
+    name.is_some_and(|name| name.eq_ignore_ascii_case(b"tls"))
 }
 
 /// The elements of a comma-separated list, without the empty ones.
@@ -309,7 +321,7 @@ fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
         .filter(|element| !element.is_empty())
 }
 
-fn token(text: &[u8]) -> Option<&str> {
+pub(super) fn token(text: &[u8]) -> Option<&str> {
     let is_token = |b: &u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(b);
     let text = std::str::from_utf8(text).ok()?;
     text.as_bytes().iter().all(is_token).then_some(text)

@@ -6,10 +6,13 @@
 //!
 //! A request passes [`find_head_end`], [`parse_request`] and [`write_request_head`], and its body a
 //! [`BodyReader`]. An answer passes [`find_head_end`], [`parse_response`] and [`write_response_head`].
+//! If the strict reader refuses an answer, `repair.rs` and `body/lenient.rs` try it again.
 
 mod body;
 mod fields;
 mod head;
+mod loose_lines;
+mod repair;
 mod request;
 mod response;
 mod target;
@@ -20,6 +23,7 @@ mod write;
 pub use body::{BodyError, BodyReader, Piece, check_trailers, trailer_fields};
 pub use head::{HeaderStorage, find_head_end};
 pub use httparse::Header;
+pub(crate) use repair::repair_response_head;
 pub use request::{RequestHead, parse_request};
 pub use response::{ResponseError, ResponseHead, parse_response};
 pub use write::{

@@ -25,9 +25,9 @@ pub struct RequestHead<'h, 'b> {
     pub keep_alive: bool,
     /// The client waits for a 100 before it sends its body.
     pub expect_continue: bool,
-    /// The client wants to speak another protocol. A wish for `h2c` alone is dropped and doesn't count.
+    /// The client wants to speak another protocol. A wish for `h2c` or TLS is dropped and doesn't count.
     pub wants_upgrade: bool,
-    /// The Host field's value.
+    /// The Host field's value. HTTP/1.0 needs no such field: then it is the host in the target, or empty.
     pub host: &'b str,
     /// The client authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
@@ -72,7 +72,11 @@ pub fn parse_request<'h, 'b>(
     let version = if minor == 0 { Version::V10 } else { Version::V11 };
     let target = read_target(method, path).map_err(bad)?;
     let found = read_fields(raw, fields, Side::Request, version)?;
-    let host = found.host.ok_or_else(|| bad("no Host"))?;
+    let host = match (found.host, version) {
+        (Some(host), _) => host,
+        (None, Version::V10) => target.authority.map_or("", |(authority, _)| authority),
+        (None, Version::V11) => return Err(bad("no Host")),
+    };
     if let Some((authority, port)) = target.authority {
         read_host(authority.as_bytes()).map_err(bad)?;
         if !same_place(host, authority, port) {

@@ -1,5 +1,5 @@
-//! Reading the head of a backend's answer, as strictly as a request's: an answer that has two readings counts
-//! as lost.
+//! Reading the head of a backend's answer, as strictly as a request's. An answer that is refused here, and that
+//! `repair.rs` can't repair, counts as lost.
 
 use httparse::{Header, ParserConfig, Response, Status};
 

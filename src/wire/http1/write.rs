@@ -20,7 +20,7 @@ pub struct Forwarded<'a> {
 }
 
 /// Appends the head as it goes to the backend. Without `pass_upgrade` the wish for another protocol is left
-/// out.
+/// out. The backend gets HTTP/1.1, which needs a Host field. It is `localhost` if the client has named no host.
 pub fn write_request_head(
     out: &mut Vec<u8>,
     head: &RequestHead<'_, '_>,
@@ -32,6 +32,9 @@ pub fn write_request_head(
     out.push(b' ');
     out.extend_from_slice(head.target.as_bytes());
     out.extend_from_slice(b" HTTP/1.1\r\n");
+    if head.found.host.is_none() {
+        write_missing_host(out, head.host);
+    }
     copy_lines(out, head.raw, head.fields, &head.found.dropped);
     if let (true, Framing::Length(length)) = (head.found.restates_length, head.framing) {
         write_field(out, b"Content-Length: ", length.to_string().as_bytes());
@@ -43,6 +46,12 @@ pub fn write_request_head(
         write_upgrade(out, head.fields);
     }
     out.extend_from_slice(b"\r\n");
+}
+
+#[cold]
+fn write_missing_host(out: &mut Vec<u8>, host: &str) {
+    let host = if host.is_empty() { "localhost" } else { host };
+    write_field(out, b"Host: ", host.as_bytes());
 }
 
 fn write_forwarded(out: &mut Vec<u8>, forwarded: &Forwarded<'_>, has_proto: bool) {

@@ -101,7 +101,9 @@ fn check_meaning(head: &RequestHead<'_, '_>, received: &PlainHead) {
         Version::V10 => assert_eq!(version, b"HTTP/1.0"),
         Version::V11 => assert_eq!(version, b"HTTP/1.1"),
     }
-    assert_eq!(received.all("host"), [head.host.as_bytes()]);
+    if head.version == Version::V11 || !received.all("host").is_empty() {
+        assert_eq!(received.all("host"), [head.host.as_bytes()]);
+    }
     assert_eq!(received.request_body(), Some(framing(head.framing)));
     let fields = head.fields.iter();
     let fields: Vec<_> = fields
@@ -178,7 +180,7 @@ fn check_written(
         (
             head.method,
             head.target,
-            head.host,
+            sent_host(head),
             head.framing,
             head.expect_continue
         )
@@ -198,6 +200,15 @@ fn check_written(
     }
 }
 
+/// A request of HTTP/1.0 may name no host.
+fn sent_host<'b>(head: &RequestHead<'_, 'b>) -> &'b str {
+    if head.host.is_empty() {
+        "localhost"
+    } else {
+        head.host
+    }
+}
+
 /// The fields that the backend must receive, made from the request as the simple reader sees it.
 fn expected_fields(
     head: &RequestHead<'_, '_>,
@@ -213,6 +224,9 @@ fn expected_fields(
         .filter(|(name, _)| goes(name))
         .cloned()
         .collect();
+    if received.all("host").is_empty() {
+        fields.insert(0, ("host".into(), sent_host(head).into()));
+    }
     if let Some(forwarded) = forwarded {
         let has_proto = fields.iter().any(|(name, _)| name == "x-forwarded-proto");
         fields.push(("x-forwarded-for".into(), forwarded.client_ip.into()));
@@ -227,12 +241,13 @@ fn expected_fields(
     fields
 }
 
-/// The fields of an upgrade: one `Upgrade` for each protocol except `h2c`, and the `Connection` for them.
+/// The fields of an upgrade: one `Upgrade` for each protocol except `h2c` and TLS, and the `Connection` for them.
 pub fn upgrade_fields(received: &PlainHead) -> Vec<(String, Vec<u8>)> {
     let all = received.all("upgrade").join(&b","[..]);
     let words = all.split(|b| *b == b',').map(plain::without_spaces);
     let mut fields: Vec<_> = words
         .filter(|word| !word.is_empty() && !word.eq_ignore_ascii_case(b"h2c"))
+        .filter(|word| !word.eq_ignore_ascii_case(b"tls") && !word.to_ascii_lowercase().starts_with(b"tls/"))
         .map(|word| ("upgrade".to_owned(), word.to_vec()))
         .collect();
     fields.push(("connection".into(), b"Upgrade".into()));

@@ -100,7 +100,9 @@ impl Conditions {
         }
         let takes = |host: &Host<'_>| self.hosts.iter().any(|pattern| pattern.takes(host));
         let Some(host) = Host::read(asked.request.host) else {
-            return Tried::Unclear("the rule asks for a host, and this one can't be read");
+            return Tried::Unclear(
+                "the rule asks for a host, and the Host field is missing or can't be read",
+            );
         };
         let verdict = takes(&host);
         if host::others(asked.request.fields).any(|other| other.is_none_or(|other| takes(&other) != verdict))

@@ -297,7 +297,7 @@ pub(super) fn segments_of<'s>(capture: &Capture, segments: &'s Segments) -> Resu
 
 fn host<'a>(host: &'a str, fields: &[Header<'_>]) -> Result<Host<'a>, Unnamed> {
     let host = Host::read(host).ok_or(bad(
-        "the rule names its resource by the host, and this one can't be read",
+        "the rule names its resource by the host, and the Host field is missing or can't be read",
     ))?;
     if host::others(fields).any(|other| other.is_none_or(|other| !other.same_name(&host))) {
         return Err(ambiguous(

@@ -20,6 +20,7 @@ use crate::protocols::http::login::LoggedIn;
 use crate::protocols::http::referer;
 use crate::protocols::http::request::{Facts, refuse_upgrade};
 use crate::protocols::http::side::ClientSide;
+use crate::protocols::http::site::name_store_in;
 use crate::protocols::http::{Errors, Gate};
 use crate::wire::body::Body;
 use crate::wire::delete_objects;
@@ -228,6 +229,10 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     /// Whether the gate takes this kind of request, from any client.
     fn check_form(&self) -> Result<(), Answer> {
         refuse_upgrade(self.head, &self.gate.settings)?;
+        if self.head.host.is_empty() && self.gate.settings.keys.s3.is_some() {
+            let detail = "the Host field is missing, and S3 needs it to tell the bucket";
+            return Err(Answer::new(Reason::BadRequest, detail));
+        }
         match self.bad_claim {
             Some(detail) => Err(Answer::new(Reason::BadRequest, detail)),
             None => Ok(()),
@@ -359,6 +364,10 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
         write_request_head(outbox.end(), self.head, forwarded, self.facts.upgrade);
         match settings.site() {
             Some(site) if !self.facts.claims => site.name_in(outbox.end(), self.head.host),
+            None if self.head.host.is_empty() => {
+                name_store_in(outbox.end(), &settings.keys.upstream.url);
+                Ok(())
+            }
             Some(_) | None => Ok(()),
         }
     }

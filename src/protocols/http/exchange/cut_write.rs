@@ -11,7 +11,10 @@ use super::down::ANSWER_HEAD_MAX;
 use crate::base::Reason;
 use crate::gate::upstream::Conn;
 use crate::marks::keeper::Flight;
-use crate::wire::http1::{BodyReader, Framing, HeaderStorage, Piece, find_head_end, parse_response};
+use crate::wire::http1::{
+    BodyReader, Framing, HeaderStorage, Piece, ResponseError, find_head_end, parse_response,
+    repair_response_head,
+};
 
 /// Such a write. If it is dropped, its connection is reset, and then its doubt begins.
 #[derive(Debug)]
@@ -55,7 +58,7 @@ impl<'k> CutWrite<'k> {
         let Some((status, framing)) = self.final_head().await? else {
             return Ok(None);
         };
-        let mut body = BodyReader::new(framing, ANSWER_HEAD_MAX);
+        let mut body = BodyReader::lenient(framing, ANSWER_HEAD_MAX);
         loop {
             match body.next(self.conn.inbox.filled()).map_err(io::Error::other)? {
                 Piece::End { .. } => return Ok(Some(status)),
@@ -80,8 +83,8 @@ impl<'k> CutWrite<'k> {
                     false => break,
                 }
             };
-            let head = parse_response(&inbox.filled()[..end], "PUT", &mut HeaderStorage::new())
-                .map(|head| (!head.is_interim()).then_some((head.status, head.framing)));
+            let head = &inbox.filled()[..end];
+            let head = read_final(head).or_else(|_| read_final(&repair_response_head(head)?));
             inbox.consume(end);
             match head {
                 Ok(None) => {}
@@ -101,4 +104,11 @@ impl<'k> CutWrite<'k> {
             read => read.map(|()| true),
         }
     }
+}
+
+/// The status and the framing of an answer. `None` if it is an interim answer.
+fn read_final(head: &[u8]) -> Result<Option<(u16, Framing)>, ResponseError> {
+    let mut storage = HeaderStorage::new();
+    let head = parse_response(head, "PUT", &mut storage)?;
+    Ok((!head.is_interim()).then_some((head.status, head.framing)))
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use super::super::credentials::Mask;
 use super::super::side::ClientSide;
 use super::super::spliced::Unread;
+use super::malformed::BadHead;
 use super::{Exchange, Failure, Progress, Step};
 use crate::base::Reason;
 use crate::gate::upstream::Conn;
@@ -101,8 +102,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                     };
                     // Moved out, so that the head can be read while `self` changes.
                     let mut inbox = std::mem::take(&mut conn.inbox);
-                    let taken = self.take_head(&inbox.filled()[..end]);
-                    taken.map_err(|detail| self.lose_answer(detail))?;
+                    let head = &inbox.filled()[..end];
+                    if let Err(bad) = self.take_head(head) {
+                        self.repair_head(head, bad)?;
+                    }
                     if !matches!(self.answer, Progress::EarlySuccess) {
                         inbox.consume(end);
                     }
@@ -127,18 +130,16 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
                     }
                     Ok(Piece::End { consumed, trailers }) => {
                         if !self.client_gone {
-                            let trailers = &conn.inbox.filled()[trailers];
+                            let trailers = reader.plain_trailers(&conn.inbox.filled()[trailers]);
                             match self.gate.settings.credentials() {
-                                Some(_) => self.side.finish(&without_cookies(trailers)),
-                                None => self.side.finish(trailers),
+                                Some(_) => self.side.finish(&without_cookies(&trailers)),
+                                None => self.side.finish(&trailers),
                             }
                         }
                         conn.inbox.consume(consumed);
                         self.settle();
                     }
-                    Err(error) => {
-                        return Err(self.lose_answer(format!("the body of the store's answer: {error}")));
-                    }
+                    Err(error) => return Err(self.lose_malformed_body(error)),
                 },
                 Progress::EarlySuccess | Progress::Switched | Progress::Done => break,
             }
@@ -147,15 +148,14 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     }
 
     /// Passes an interim answer on, or begins the final one.
-    fn take_head(&mut self, head: &[u8]) -> Result<(), &'static str> {
+    pub(super) fn take_head(&mut self, head: &[u8]) -> Result<(), BadHead> {
         let facts = self.about.facts;
         let site = self.gate.settings.site();
         let renamed = site.and_then(|site| site.replace_in(head, self.about.origin, &self.gate.listener));
         let head = renamed.as_deref().unwrap_or(head);
         let mut storage = HeaderStorage::new();
         let method = if facts.head_only { "HEAD" } else { "GET" };
-        let mut head =
-            parse_response(head, method, &mut storage).map_err(|_| "the store's answer is malformed")?;
+        let mut head = parse_response(head, method, &mut storage)?;
         if let Some(credentials) = self.gate.settings.credentials() {
             // With the cookie of the gate's session, a client could use the backend directly.
             head.drop_fields("set-cookie");
@@ -186,7 +186,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             self.side.begin(&head, true);
             Progress::Switched
         } else {
-            return Err("the store switched protocols, but the request did not ask for that");
+            return Err(BadHead::UnaskedSwitch);
         };
         Ok(())
     }
@@ -216,7 +216,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         // for as long as it likes.
         let bound = self.conn.as_ref().is_some_and(Conn::is_own) || head.connection_auth;
         Progress::Body {
-            reader: BodyReader::new(head.framing, ANSWER_HEAD_MAX),
+            reader: BodyReader::lenient(head.framing, ANSWER_HEAD_MAX),
             reusable: head.keep_alive && self.is_sent && (bound || !self.about.facts.connection_auth),
             bound,
             doubtful,
@@ -251,10 +251,10 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     fn settle(&mut self) {
         let answer = std::mem::replace(&mut self.answer, Progress::Done);
         let Progress::Body {
+            reader,
             reusable,
             bound,
             doubtful,
-            ..
         } = answer
         else {
             return;
@@ -276,6 +276,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
             flight.settle();
         }
         let conn = self.conn.take();
+        let reusable = reusable && !self.was_repaired && !reader.had_defect();
         let Some(mut conn) = conn.filter(|conn| reusable && conn.inbox.is_empty()) else {
             return;
         };

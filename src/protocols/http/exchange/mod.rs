@@ -6,11 +6,13 @@
 //! `up.rs` sends the request, and `tail.rs` holds back its end. `down.rs` passes the answer on, `wait.rs` knows the
 //! time limits, `cut_write.rs` waits for the backend after a cut, and `tunnel.rs` relays an upgraded connection.
 //! `early_success.rs` checks a 2xx that comes before the end of a write. `abandoned.rs` names a write whose client has left.
+//! `malformed.rs` repairs an answer, or names its defect.
 
 mod abandoned;
 mod cut_write;
 mod down;
 mod early_success;
+mod malformed;
 mod tail;
 mod tunnel;
 mod up;
@@ -135,6 +137,8 @@ pub(crate) struct Exchange<'a, 'k, S> {
     /// The gate's own answer, which the client gets once the backend's answer has come.
     instead: Option<Box<Answer>>,
     keep_client: bool,
+    /// A head of the answer had to be repaired, so the backend's connection takes no other request.
+    was_repaired: bool,
     /// A newer holder waits for the end of this answer.
     raise_wait: Option<RaiseWait>,
     /// How many bytes of the answer the client has taken.
@@ -244,6 +248,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             client_gone: false,
             instead: None,
             keep_client: facts.keep_alive,
+            was_repaired: false,
             raise_wait: None,
             taken: 0,
             request_moved_at: now,

@@ -2,8 +2,9 @@
 //! in which it goes on. A seed that finds something becomes a named test.
 
 use super::super::{
-    Framing, HeaderStorage, ResponseOptions, Version, find_head_end, parse_request, parse_response,
-    write_chunk, write_last_chunk, write_request_head, write_response_head,
+    BodyError, BodyReader, Framing, HeaderStorage, Piece, ResponseOptions, Version, check_trailers,
+    find_head_end, parse_request, parse_response, repair_response_head, write_chunk, write_last_chunk,
+    write_request_head, write_response_head,
 };
 use super::{Body, head_end, read_body, reading, verdict};
 
@@ -93,6 +94,10 @@ fn a_mutated_request_is_refused_or_goes_on_with_the_same_reading() {
         let mut index = 0u16..;
         want.fields
             .retain(|_| !head.found.dropped.contains(&index.next().unwrap()));
+        if head.host.is_empty() {
+            want.host = "localhost".into();
+            want.fields.insert(0, ("Host".into(), b"localhost".into()));
+        }
         let mut out = Vec::new();
         write_request_head(&mut out, &head, None, false);
         assert_eq!(find_head_end(&out, 0), Some(out.len()), "{raw:?}");
@@ -199,6 +204,85 @@ fn mutated_chunks_read_the_same_whole_and_in_pieces_and_written_again() {
         assert_eq!(again.taken, out.len());
     }
     assert!(taken > 300, "{taken} taken");
+}
+
+#[test]
+fn a_repair_changes_no_reading_of_the_strict_reader() {
+    let answers: [&[u8]; 2] = [
+        b"HTTP/1.1 200 OK\r\nContent-Length: 5\r\nConnection: x\r\nX: 1\r\n\r\n",
+        b"HTTP/1.0  200\nContent-Length: 5, 5\nTransfer-Encoding: chunked\nX: 1\n\n",
+    ];
+    let read = |head: &[u8]| {
+        let mut storage = HeaderStorage::new();
+        let head = parse_response(head, "PUT", &mut storage).ok()?;
+        Some((head.status, head.framing))
+    };
+    let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
+    let mut taken = 0;
+    for round in 0..10_000 {
+        let mut raw = answers[round % 2].to_vec();
+        noise.mutate(&mut raw, PIECES);
+        raw.truncate(find_head_end(&raw, 0).unwrap_or(0));
+        let repaired = repair_response_head(&raw).ok().and_then(|head| read(&head));
+        taken += usize::from(repaired.is_some());
+        assert!(read(&raw).is_none() || read(&raw) == repaired, "{raw:?}");
+    }
+    assert!(taken > 300, "{taken} taken");
+}
+
+#[test]
+fn a_lenient_reader_reads_mutated_chunks_the_same_in_pieces_and_gives_plain_trailers() {
+    let bodies: [&[u8]; 2] = [
+        b"5\r\nhello\r\n3;a=b\r\nabc\r\n0\r\nX-Sum: 1\r\n\r\n",
+        b"1 \nx\n2 ;a\n\r\n\n0\nA : b\n c\nHost: d\n\n",
+    ];
+    let mut noise = Noise(0xbf58_476d_1ce4_e5b9);
+    let mut taken = 0;
+    for round in 0..10_000 {
+        let mut raw = bodies[round % 2].to_vec();
+        noise.mutate(&mut raw, PIECES);
+        let whole = read_leniently(&raw, raw.len().max(1));
+        assert_eq!(read_leniently(&raw, 1), whole, "{raw:?}");
+        if let Ok(Some(strict)) = read_body(Framing::Chunked, &raw, 1) {
+            assert_eq!(whole, Ok(Some([strict.payload, strict.trailers])), "{raw:?}");
+        }
+        if let Ok(Some([_, trailers])) = whole
+            && !trailers.is_empty()
+        {
+            taken += 1;
+            assert_eq!(
+                check_trailers(&[&trailers[..], b"\r\n"].concat()),
+                Ok(()),
+                "{raw:?}"
+            );
+        }
+    }
+    assert!(taken > 300, "{taken} taken");
+}
+
+/// The payload and the trailers, if `step` bytes come at a time. `None` if the body is incomplete.
+fn read_leniently(raw: &[u8], step: usize) -> Result<Option<[Vec<u8>; 2]>, BodyError> {
+    let mut reader = BodyReader::lenient(Framing::Chunked, 1024);
+    let (mut payload, mut inbox) = (Vec::new(), Vec::new());
+    let mut pieces = raw.chunks(step);
+    loop {
+        match reader.next(&inbox)? {
+            Piece::Data { skip, len } => payload.extend(inbox.drain(..skip + len).skip(skip)),
+            Piece::NeedMore { skip } => {
+                let Some(piece) = pieces.next() else {
+                    return Ok(None);
+                };
+                inbox.drain(..skip);
+                inbox.extend_from_slice(piece);
+            }
+            Piece::End { trailers, .. } => {
+                return Ok(Some([
+                    payload,
+                    reader.plain_trailers(&inbox[trailers]).into_owned(),
+                ]));
+            }
+        }
+    }
 }
 
 fn write_again(body: &Body) -> Vec<u8> {

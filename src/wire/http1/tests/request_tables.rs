@@ -263,7 +263,6 @@ pub(super) fn refused() -> Vec<(Vec<u8>, u16)> {
     cases.extend([
         (b"GET / HTTP/1.1\r\n\r\n".to_vec(), 400),
         (b"GET / HTTP/1.1\r\nX: y\r\n\r\n".to_vec(), 400),
-        (b"GET / HTTP/1.0\r\n\r\n".to_vec(), 400),
         (b"GET http://h/ HTTP/1.1\r\n\r\n".to_vec(), 400),
         (
             b"PUT / HTTP/1.0\r\nHost: h\r\nTransfer-Encoding: chunked\r\n\r\n".to_vec(),

@@ -1,0 +1,129 @@
+//! The chunks and trailers of an old server's answer. This code gets only the bytes that the strict reader has refused, and takes
+//! what both haproxy and nginx pass on.
+
+use std::borrow::Cow;
+
+use super::{BodyError, BodyReader, Piece, State, TRAILERS_MAX, check_trailers};
+use crate::wire::http1::Framing;
+use crate::wire::http1::loose_lines::{is_folded, lines, split_at_colon, without_blanks, write_field};
+
+/// Whether a reader takes defects that have only one reading.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Leniency {
+    Forbidden,
+    Allowed,
+    /// The body has had such a defect.
+    Used,
+}
+
+impl BodyReader {
+    /// A reader for the body of a store's answer. Its trailers must pass [`BodyReader::plain_trailers`].
+    pub(crate) fn lenient(framing: Framing, trailer_bytes_max: usize) -> BodyReader {
+        BodyReader {
+            leniency: Leniency::Allowed,
+            ..BodyReader::new(framing, trailer_bytes_max)
+        }
+    }
+
+    /// Whether the strict reader would have refused this body.
+    #[inline]
+    pub(crate) fn had_defect(&self) -> bool {
+        self.leniency == Leniency::Used
+    }
+
+    /// The trailers of [`Piece::End`] as a client may get them.
+    #[inline]
+    pub(crate) fn plain_trailers<'t>(&self, trailers: &'t [u8]) -> Cow<'t, [u8]> {
+        match self.had_defect() {
+            true => Cow::Owned(repair_trailers(trailers)),
+            false => Cow::Borrowed(trailers),
+        }
+    }
+
+    /// The state after a byte between payloads, for which the strict reader has given `error`.
+    #[cold]
+    pub(super) fn odd_framing_byte(&mut self, byte: u8, error: BodyError) -> Result<State, BodyError> {
+        self.allow(error)?;
+        match (self.state, byte) {
+            (State::Size { digits: 0, .. }, _) => Err(error),
+            (State::Size { size, .. } | State::Blanks { size } | State::Extension { size, .. }, b'\n') => {
+                Ok(State::after_size_line(size))
+            }
+            (State::Size { size, .. } | State::Blanks { size }, b' ' | b'\t') => Ok(State::Blanks { size }),
+            (State::Blanks { size }, b'\r') => Ok(State::SizeLf { size }),
+            (State::Size { size, .. } | State::Blanks { size }, b';')
+            | (State::Extension { size, .. }, _) => {
+                // Extensions are dropped as they come, so a long one takes no memory.
+                self.extension_bytes = 0;
+                Ok(State::Extension { size, bytes: 0 })
+            }
+            // Zeros before a size don't count as its digits.
+            (State::Size { size, .. }, _) => {
+                self.state = State::Size { digits: 1, size };
+                self.framing_byte(byte)
+            }
+            (State::PayloadCr, b'\n') => Ok(State::Size { digits: 0, size: 0 }),
+            _ => Err(error),
+        }
+    }
+
+    /// Ends the body with a trailer section that starts at `at`, and for which the strict reader has given `error`.
+    #[cold]
+    pub(super) fn odd_trailers(
+        &mut self,
+        section: &[u8],
+        at: usize,
+        error: BodyError,
+    ) -> Result<Piece, BodyError> {
+        self.allow(error)?;
+        if !can_repair_trailers(section) {
+            return Err(BodyError::Trailer("a line that is no field"));
+        }
+        self.state = State::Done;
+        let end = at + section.len();
+        Ok(Piece::End {
+            consumed: end,
+            trailers: at..end,
+        })
+    }
+
+    fn allow(&mut self, error: BodyError) -> Result<(), BodyError> {
+        if self.leniency == Leniency::Forbidden {
+            return Err(error);
+        }
+        self.leniency = Leniency::Used;
+        Ok(())
+    }
+}
+
+/// Whether this is a whole trailer section, in which each line is a field or continues one.
+fn can_repair_trailers(section: &[u8]) -> bool {
+    let is_field = |line: &[u8]| line.is_empty() || is_folded(line) || line.contains(&b':');
+    section.ends_with(b"\n") && lines(section).all(is_field)
+}
+
+/// The trailer lines in their plain form. Fields that the strict reader would still refuse are left out.
+#[cold]
+fn repair_trailers(section: &[u8]) -> Vec<u8> {
+    let fields = unfolded(section);
+    let repaired = fields.iter().filter_map(|field| {
+        let (name, value) = split_at_colon(field)?;
+        let mut line = Vec::new();
+        write_field(&mut line, without_blanks(name), without_blanks(value));
+        check_trailers(&[&line[..], b"\r\n"].concat()).ok()?;
+        Some(line)
+    });
+    repaired.take(TRAILERS_MAX).flatten().collect()
+}
+
+/// The lines of a section, where each folded line is joined to the line before it.
+fn unfolded(section: &[u8]) -> Vec<Vec<u8>> {
+    let mut fields: Vec<Vec<u8>> = Vec::new();
+    for line in lines(section) {
+        match fields.last_mut() {
+            Some(field) if is_folded(line) => field.extend_from_slice(line),
+            _ => fields.push(line.to_vec()),
+        }
+    }
+    fields
+}

@@ -1,0 +1,43 @@
+//! Reads the lines of a head or of trailers as old servers write them, and writes them in their plain form.
+
+pub(super) fn write_field(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    out.extend_from_slice(name);
+    out.extend_from_slice(b": ");
+    write_text_line(out, value);
+}
+
+/// Writes a space for each control byte, and ends the line.
+pub(super) fn write_text_line(out: &mut Vec<u8>, text: &[u8]) {
+    let is_forbidden = |byte: u8| byte.is_ascii_control() && byte != b'\t';
+    out.extend(
+        text.iter()
+            .map(|&byte| if is_forbidden(byte) { b' ' } else { byte }),
+    );
+    out.extend_from_slice(b"\r\n");
+}
+
+/// The lines without their ends, which may be CRLF or LF.
+pub(super) fn lines(section: &[u8]) -> impl Iterator<Item = &[u8]> {
+    section
+        .split(|byte| *byte == b'\n')
+        .map(|line| line.strip_suffix(b"\r").unwrap_or(line))
+}
+
+pub(super) fn split_at_colon(line: &[u8]) -> Option<(&[u8], &[u8])> {
+    let colon = memchr::memchr(b':', line)?;
+    Some((&line[..colon], &line[colon + 1..]))
+}
+
+pub(super) fn without_blanks(text: &[u8]) -> &[u8] {
+    let start = text.iter().position(|byte| !is_blank(byte)).unwrap_or(0);
+    let last = text.iter().rposition(|byte| !is_blank(byte));
+    last.map_or(&[], |last| &text[start..=last])
+}
+
+pub(super) fn is_folded(line: &[u8]) -> bool {
+    line.first().is_some_and(is_blank)
+}
+
+pub(super) fn is_blank(byte: &u8) -> bool {
+    matches!(byte, b' ' | b'\t')
+}
