@@ -33,7 +33,7 @@ pub(crate) use self::evaluate::{VALUES_MAX, Value};
 use self::field_name::FieldName;
 use self::headers::{ContentType, MediaKind};
 use self::selector::Step;
-pub(crate) use self::selector::{Format, InvalidSelector, Selector};
+pub(crate) use self::selector::{Format, Selector};
 #[allow(unused_imports, reason = "only messages and tests name the limits")]
 pub(crate) use self::tree::DEPTH_MAX;
 use self::tree::Tree;

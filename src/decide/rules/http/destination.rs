@@ -176,7 +176,7 @@ impl Rule {
             let names = fence.resource.names(place, &scratch.destination, self.fold_case);
             let names = names.map_err(|why| match why {
                 NoNames::Part((reason, _)) => deny(reason, UNNAMED, Some(self)),
-                NoNames::Capture(_) => deny(Reason::BadRequest, UNNAMED, Some(self)),
+                NoNames::Capture => deny(Reason::BadRequest, UNNAMED, Some(self)),
             })?;
             if !names.iter().all(|name| claimed.contains(&**name)) {
                 let detail = "the Destination names a resource that the request has no token for";

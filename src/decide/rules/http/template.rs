@@ -12,7 +12,6 @@ use std::borrow::Cow;
 use httparse::Header;
 
 use super::capture::NamedCapture;
-use super::content::InvalidValue;
 use super::host::{self, Host};
 use super::ids::{Combination, Ids};
 use super::path::Segments;
@@ -50,7 +49,8 @@ pub(super) type Unnamed = (Reason, &'static str);
 
 /// Why the names of a request are not known.
 pub(super) enum NoNames {
-    Capture(InvalidValue),
+    /// A named capture has no valid id.
+    Capture,
     Part(Unnamed),
 }
 
@@ -161,7 +161,7 @@ impl Template {
     ) -> Result<Vec<String>, NoNames> {
         let mut names = Vec::new();
         for ids in Ids::of(&self.captures, asked)
-            .map_err(NoNames::Capture)?
+            .map_err(|_| NoNames::Capture)?
             .combinations()
         {
             for reading in self.readings(asked) {
