@@ -1,13 +1,22 @@
 //! Measures how long it takes to judge a request: to find its rule, its resource and its token. The gate does
-//! this for every request.
+//! this for every request. It also measures the readers of bodies, which only a rule with an id in the body needs.
+
+#[allow(dead_code, unused_imports, reason = "the gate uses more of it")]
+#[path = "../src/wire/body/mod.rs"]
+mod body;
 
 use std::hint::black_box;
+use std::io::Write;
 
 use criterion::{Criterion, criterion_group, criterion_main};
 use fencegate::decide::rules::{Judgement, Request, Scratch, Sender};
 use fencegate::protocols;
 use fencegate::protocols::http::Settings;
+use flate2::Compression;
+use flate2::write::GzEncoder;
 use httparse::Header;
+
+use self::body::{Body, Format, Selector};
 
 const CONFIG: &str = r#"
 version: 1
@@ -88,5 +97,95 @@ fn judge(c: &mut Criterion) {
     }
 }
 
-criterion_group!(benches, judge);
+fn read_json(c: &mut Criterion) {
+    let fields = [("Content-Type", "application/json")];
+    let members: String = order()
+        .map(|(name, value)| format!(r#""{name}":"{value}","#))
+        .collect();
+    let json = format!(r#"{{{members}"id":7}}"#);
+    let mut measure = |name, fields: &[_], bytes: &[u8], selectors: &[&str]| {
+        measure_reader(c, name, fields, bytes, Format::Json, selectors);
+    };
+    measure("JSON of 1 KiB", &fields, json.as_bytes(), &["$.id"]);
+    measure(
+        "JSON of 1 KiB, 50 selectors",
+        &fields,
+        json.as_bytes(),
+        &["$.id"; 50],
+    );
+    measure("JSON of 1 KiB without a type", &[], json.as_bytes(), &["$.id"]);
+    let batch = format!("[{}]", vec![json.as_str(); 1000].join(","));
+    measure(
+        "JSON with 1000 orders of 1 KiB",
+        &fields,
+        batch.as_bytes(),
+        &["$[*].id"],
+    );
+    let mut gzip = GzEncoder::new(Vec::new(), Compression::default());
+    gzip.write_all(json.as_bytes()).unwrap();
+    let fields = [fields[0], ("Content-Encoding", "gzip")];
+    measure(
+        "JSON of 1 KiB in gzip",
+        &fields,
+        &gzip.finish().unwrap(),
+        &["$.id"],
+    );
+}
+
+fn read_xml(c: &mut Criterion) {
+    let element = |(name, value)| format!("<{name}>{value}</{name}>");
+    let elements: String = order().take(24).map(element).collect();
+    let xml = format!("<order>{elements}<id>7</id></order>");
+    let fields = [("Content-Type", "text/xml")];
+    measure_reader(c, "XML of 1 KiB", &fields, xml.as_bytes(), Format::Xml, &["//id"]);
+}
+
+fn read_forms(c: &mut Criterion) {
+    let pairs: String = order().map(|(name, value)| format!("{name}={value}&")).collect();
+    let form = format!("{pairs}id=7");
+    measure_reader(c, "a form of 1 KiB", &[], form.as_bytes(), Format::Form, &["id"]);
+    let part = |name| format!("--boundary\r\nContent-Disposition: form-data; name={name}\r\n\r\n");
+    let file = part("file; filename=a") + &"x".repeat(1 << 20);
+    let form = format!("{file}\r\n{}7\r\n--boundary--\r\n", part("id"));
+    let fields = [("Content-Type", "multipart/form-data; boundary=boundary")];
+    let name = "a form with a file of 1 MiB";
+    measure_reader(c, name, &fields, form.as_bytes(), Format::Form, &["id"]);
+}
+
+/// The other fields of an order, with about 1 KiB in all.
+fn order() -> impl Iterator<Item = (String, &'static str)> {
+    (0..32).map(|number| (format!("field_{number:02}"), "an-ordinary-value-"))
+}
+
+/// Each round reads the body anew.
+fn measure_reader(
+    c: &mut Criterion,
+    name: &str,
+    fields: &[(&str, &str)],
+    bytes: &[u8],
+    format: Format,
+    selectors: &[&str],
+) {
+    let fields: Vec<_> = fields
+        .iter()
+        .map(|(name, value)| Header {
+            name,
+            value: value.as_bytes(),
+        })
+        .collect();
+    let selectors: Vec<_> = selectors
+        .iter()
+        .map(|text| Selector::parse(format, text).unwrap())
+        .collect();
+    c.bench_function(&format!("read/{name}"), |b| {
+        b.iter(|| {
+            let body = Body::new(black_box(bytes), &fields, 1 << 20);
+            for selector in &selectors {
+                assert!(!black_box(body.select(selector)).unwrap().is_empty());
+            }
+        });
+    });
+}
+
+criterion_group!(benches, judge, read_json, read_xml, read_forms);
 criterion_main!(benches);
