@@ -54,6 +54,26 @@ fn no_request_to_s3_touches_another_table_than_it_claims() {
 }
 
 #[test]
+fn json_has_the_values_that_serde_json_finds() {
+    run("json", checks::json::check, MUTATIONS);
+}
+
+#[test]
+fn xml_has_the_same_values_in_every_spelling() {
+    run("xml", checks::xml::check, MUTATIONS);
+}
+
+#[test]
+fn no_store_finds_a_field_of_a_form_that_the_gate_misses() {
+    run("form", checks::form::check, MUTATIONS);
+}
+
+#[test]
+fn no_store_finds_a_part_of_a_form_that_the_gate_misses() {
+    run("multipart", checks::multipart::check, MUTATIONS);
+}
+
+#[test]
 fn tokens_are_the_numbers_that_they_show() {
     run("tokens", checks::tokens::check, MUTATIONS / 10);
 }

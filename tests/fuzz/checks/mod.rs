@@ -1,12 +1,15 @@
 //! Checks that must hold for any input. Each file has one check: a function of bytes that panics on a
 //! failure. `tests/fuzz` runs the checks on the seeds and on mutations of them, and `.ci/fuzz` runs them
-//! under libFuzzer. They use only the public interface of the crate, except for `login.rs`.
+//! under libFuzzer. They use only the public interface of the crate, except for `login.rs` and `selection.rs`.
 
 pub mod aws_chunked;
 pub mod codec_request;
 pub mod codec_response;
 pub mod config;
+pub mod form;
+pub mod json;
 pub mod login;
+pub mod multipart;
 pub mod mysql;
 pub mod opening;
 pub mod paths;
@@ -14,10 +17,12 @@ pub mod postgres;
 pub mod resp;
 pub mod s3;
 pub mod tokens;
+pub mod xml;
 
 mod body;
 mod conversation;
 mod plain;
+mod selection;
 
 /// A random generator whose seed is the input. So a check does the same each time that it gets this input.
 pub struct Draw(u64);

@@ -1,0 +1,4 @@
+//! `checks/multipart.rs` under libFuzzer.
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| checks::multipart::check(data));
