@@ -3,6 +3,8 @@
 //! Frameworks take a name apart at its brackets. Empty and numeric parts only say that the field is in a list, so
 //! `id[]`, `id[0]` and `[id]` are all `id`.
 
+use std::iter;
+
 use super::charset::{fold_case, is_same_ignoring_case};
 
 /// The name in a selector.
@@ -123,11 +125,13 @@ impl FieldName {
 
     /// PHP and Rails go through `orders[a][id]` as through `orders[0][id]`.
     fn is_similar_with_keys(&self, name: &str) -> bool {
-        let mut found = all_parts(name).filter(|part| !part.is_empty());
+        let (first, rest) = name.split_once('[').unwrap_or((name, ""));
+        let keys = rest.split(']').map(|key| key.trim_start_matches(['[', '.']));
+        let mut found = iter::once(first.trim_start()).chain(keys);
         self.wanted().enumerate().all(|(position, wanted)| {
-            let keys = self.after_list.iter().filter(|after| **after == position).count();
+            let skipped = self.after_list.iter().filter(|after| **after == position).count();
             found
-                .nth(keys)
+                .nth(skipped)
                 .is_some_and(|part| is_same_ignoring_case(part, wanted))
         })
     }

@@ -33,10 +33,11 @@ pub(super) fn read(source: &[u8], charset: Charset, plus_is_space: bool) -> Resu
     Ok(tree)
 }
 
-/// Whether the body begins like JSON or XML. `[id]=7` doesn't, because JSON has a `=` only in a string.
+/// Whether the body begins like JSON or XML, also with a comment or in UTF-16. `[id]=7` doesn't, because JSON has a `=`
+/// only in a string.
 pub(super) fn begins_like_a_document(source: &[u8]) -> bool {
     match charset::without_mark(source).trim_ascii_start() {
-        [b'{' | b'<', ..] => true,
+        [b'{' | b'<' | 0, ..] | [b'/', b'*' | b'/', ..] => true,
         [b'[', rest @ ..] => rest.iter().find(|byte| b"=\"".contains(byte)) != Some(&b'='),
         _ => false,
     }

@@ -107,7 +107,9 @@ impl<'a> Body<'a> {
         let values = values.map_err(|error| error.at_selector(selector.as_str()))?;
         let is_also_a_form = match selector.format() {
             Format::Form => !values.is_empty() && reading.is_mislabelled_document(content),
-            Format::Json | Format::Xml => reading.media_kind.is_form() && self.has_as_form(selector, content),
+            Format::Json | Format::Xml => {
+                reading.media_kind.is_form() && self.has_as_form(selector, reading, content)
+            }
         };
         if is_also_a_form {
             return Err(Unreadable::new(ALSO_A_FORM).at_selector(selector.as_str()));
@@ -116,10 +118,13 @@ impl<'a> Body<'a> {
     }
 
     /// Whether a store that trusts the label finds a field with the selector's first or last name.
-    fn has_as_form(&self, selector: &Selector, content: &[u8]) -> bool {
+    fn has_as_form(&self, selector: &Selector, document: &Reading, content: &[u8]) -> bool {
         let Ok(form) = self.reading(Format::Form, content) else {
-            // A store may take the parts of a multipart form that we refuse.
-            return multipart::may_have_parts(content);
+            // A store may find fields in a form that we refuse, but not in the bytes of UTF-16.
+            return match document.media_kind {
+                MediaKind::Multipart => multipart::may_have_parts(content),
+                MediaKind::UrlEncoded | MediaKind::Other => document.transcoded.is_none(),
+            };
         };
         let names = || selector.steps().iter().filter_map(Step::name);
         [names().next(), names().next_back()]

@@ -137,6 +137,7 @@ fn a_document_that_is_labelled_as_a_form_must_lack_the_field_as_a_form() {
             ),
         ],
     );
+    check(&format!("{FORM}; charset=utf-16"), &[("$.id", link, REFUSED)]);
     for head in [FORM, ""] {
         check(
             head,
@@ -149,6 +150,8 @@ fn a_document_that_is_labelled_as_a_form_must_lack_the_field_as_a_form() {
                 ("id", r#"{"id":9}"#, UNREAD),
                 ("id", r#" [{"id":"="}]"#, UNREAD),
                 ("id", "[7]", UNREAD),
+                ("id", "/* c */ {}", UNREAD),
+                ("id", "\0{\0}", UNREAD),
                 ("id", "<id a='b'>9</id>", UNREAD),
                 ("id", link, REFUSED),
             ],
@@ -168,7 +171,7 @@ fn xml_gives_the_text_of_elements_and_attributes() {
             ),
             (
                 "/Id",
-                "\u{feff}<?xml version='1.0'?>\n<!-- c --><Id><![CDATA[7]]></Id>\n",
+                "\u{feff}<?xml version='1.0' standalone='no' ?><?xml-stylesheet a?><Id><![CDATA[7]]></Id>\n",
                 "'7'",
             ),
             (
@@ -212,6 +215,7 @@ fn xml_must_be_well_formed_and_without_a_doctype() {
     let bodies = "<!DOCTYPE a [<!ENTITY e '7'>]><a>&e;</a>|<!DOCTYPE a><a/>|<a>&nbsp;</a>|<a>&</a>|<a>&#0;</a>|\
         <a>&#1;</a>|<a>&#xD800;</a>|<a>&#+55;</a>|<a>\0</a>|<a/><a/>|<a/>x|x<a/>|<a/>&amp;|<a/><![CDATA[]]>|<a>|</a>|\
         <a></b>|<a|<>|<1/>|<a:/>|<a:b:c/>|<a b/>|<a b=c/>|<a b='<'/>|<a b='&'/>|<a b='1' b='2'/>|<a>]]></a>|\
+        <a b='1'c='2'/>|<a><?<b/>?></a>|<?xml version='1.0' x='y'?><a/>|<?xml version='<b/>'?><a/>|\
         <a><!-- -- --></a>|<!-- -->| <?xml version='1.0'?><a/>|<?xml?><a/>|\u{feff}\u{feff}<a/>|{}";
     for body in bodies.split('|') {
         check("", &[("/a", body, UNREAD)]);
@@ -275,6 +279,7 @@ fn a_form_and_a_query_give_each_spelling_of_a_field() {
             "'7' '8' '9'",
         ),
         ("o[][id]", "o[0][id]=7&o[new][id]=8", REFUSED),
+        ("o[][id]", "o[a[b][id]=8", REFUSED),
         ("größe", "gr%C3%B6%C3%9Fe=%C3%A9", "'é'"),
     ];
     check(FORM, &rows);

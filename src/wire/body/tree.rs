@@ -163,6 +163,10 @@ impl Span {
     pub(super) fn of(self, source: &[u8]) -> &[u8] {
         &source[self.start as usize..self.end as usize]
     }
+
+    pub(super) fn before(self, source: &[u8]) -> &[u8] {
+        &source[..self.start as usize]
+    }
 }
 
 /// Up to this size, offsets and the numbers of nodes fit into 32 bits.

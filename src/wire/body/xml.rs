@@ -8,7 +8,8 @@ use std::borrow::Cow;
 use memchr::memmem;
 use quick_xml::Reader;
 use quick_xml::escape::{resolve_xml_entity, unescape_with};
-use quick_xml::events::{BytesStart, Event};
+use quick_xml::events::attributes::{Attribute, Attributes};
+use quick_xml::events::{BytesDecl, BytesStart, Event};
 use smallvec::SmallVec;
 
 use super::charset::{self, Charset, Label};
@@ -19,29 +20,23 @@ pub(super) fn read(source: &[u8], charset: Charset) -> Result<Tree, Unreadable> 
     if let Some(at) = source.iter().position(|byte| !is_character(char::from(*byte))) {
         return Err(ill_formed("it has a control character").at_offset(source, at));
     }
-    let mut builder = XmlBuilder {
-        source,
-        tree: Tree::new(source, charset)?,
-        open: ROOT,
-        depth: 0,
-        has_root: false,
-    };
+    let mut builder = XmlBuilder::new(source, charset)?;
     let mut reader = Reader::from_reader(source);
     reader.config_mut().check_comments = true;
     // quick-xml skips the mark, and doesn't count it.
     let mark_length = source.len() - charset::without_mark(source).len();
+    let mut end = mark_length;
     loop {
-        let at = mark_length + reader.buffer_position() as usize;
-        let result = match reader.read_event() {
-            Ok(Event::Eof) => return builder.finish().map_err(|error| error.at_offset(source, at)),
-            Ok(Event::Decl(_)) if at == mark_length => Ok(()),
-            Ok(event) => builder.add(
-                &event,
-                &source[at..mark_length + reader.buffer_position() as usize],
-            ),
-            Err(error) => Err(explain(&error)),
-        };
-        result.map_err(|error| error.at_offset(source, at))?;
+        let start = end;
+        let event = reader.read_event();
+        end = mark_length + reader.buffer_position() as usize;
+        let with_place = |error: Unreadable| error.at_offset(source, start);
+        match event.map_err(explain).map_err(with_place)? {
+            Event::Eof => return builder.finish().map_err(with_place),
+            // `label` has checked it.
+            Event::Decl(_) if start == mark_length => {}
+            event => builder.add(&event, &source[start..end]).map_err(with_place)?,
+        }
     }
 }
 
@@ -50,10 +45,11 @@ pub(super) fn label(source: &[u8]) -> Result<Option<Label>, Unreadable> {
     let Ok(Event::Decl(declaration)) = Reader::from_reader(source).read_event() else {
         return Ok(None);
     };
-    match (declaration.version(), declaration.encoding().transpose()) {
-        (Ok(_), Ok(name)) => name.as_deref().map(Label::named).transpose(),
-        _ => Err(ill_formed("its declaration is invalid").at_offset(source, 0)),
+    if !is_valid_declaration(&declaration) {
+        return Err(ill_formed("its declaration is invalid").at_offset(source, 0));
     }
+    let name = declaration.encoding().and_then(Result::ok);
+    name.as_deref().map(Label::named).transpose()
 }
 
 /// The characters that a node with text stands for, as XML 1.0 defines them. Other nodes have none.
@@ -82,7 +78,17 @@ struct XmlBuilder<'s> {
     has_root: bool,
 }
 
-impl XmlBuilder<'_> {
+impl<'s> XmlBuilder<'s> {
+    fn new(source: &'s [u8], charset: Charset) -> Result<XmlBuilder<'s>, Unreadable> {
+        Ok(XmlBuilder {
+            source,
+            tree: Tree::new(source, charset)?,
+            open: ROOT,
+            depth: 0,
+            has_root: false,
+        })
+    }
+
     /// `written` is the whole event in the source.
     fn add(&mut self, event: &Event<'_>, written: &[u8]) -> Result<(), Unreadable> {
         match event {
@@ -99,7 +105,8 @@ impl XmlBuilder<'_> {
                 check_references(written).and(self.text(Content::Text(self.locate(written))))
             }
             Event::CData(text) => self.text(Content::CData(self.locate(text))),
-            Event::Comment(_) | Event::PI(_) | Event::Eof => Ok(()),
+            Event::PI(instruction) => self.local_name(instruction.target()).map(drop),
+            Event::Comment(_) | Event::Eof => Ok(()),
             Event::Decl(_) => Err(ill_formed("its declaration is not at the start")),
             Event::DocType(_) => Err(Unreadable::new("the gate reads no XML with a DOCTYPE")),
         }
@@ -126,20 +133,26 @@ impl XmlBuilder<'_> {
         let mut names = SmallVec::<[&[u8]; 8]>::new();
         for attribute in tag.attributes().with_checks(false) {
             let attribute = attribute.map_err(|_| ill_formed("an attribute is not name=\"value\""))?;
-            let name = self.local_name(attribute.key.as_ref())?;
-            if attribute.value.contains(&b'<') {
-                return Err(ill_formed("an attribute has a <"));
-            }
-            check_references(&attribute.value)?;
-            if attribute.key.as_namespace_binding().is_none() {
-                self.tree
-                    .push(name, Content::Attribute(self.locate(&attribute.value)));
-            }
+            self.attribute(&attribute)?;
             names.push(attribute.key.into_inner());
         }
         names.sort_unstable();
         if names.array_windows().any(|[name, next]| name == next) {
             return Err(ill_formed("an element has the same attribute twice"));
+        }
+        Ok(())
+    }
+
+    fn attribute(&mut self, attribute: &Attribute<'_>) -> Result<(), Unreadable> {
+        let name = self.local_name(attribute.key.as_ref())?;
+        let before = self.locate(attribute.key.as_ref()).before(self.source);
+        if !before.last().is_some_and(u8::is_ascii_whitespace) || attribute.value.contains(&b'<') {
+            return Err(ill_formed("an attribute has a <, or no space before it"));
+        }
+        check_references(&attribute.value)?;
+        if attribute.key.as_namespace_binding().is_none() {
+            self.tree
+                .push(name, Content::Attribute(self.locate(&attribute.value)));
         }
         Ok(())
     }
@@ -191,6 +204,17 @@ pub(super) fn is_name(name: &[u8]) -> bool {
     name.first().is_some_and(is_letter) && name.iter().all(may_follow)
 }
 
+fn is_valid_declaration(declaration: &BytesDecl<'_>) -> bool {
+    let mut keys = ["version", "encoding", "standalone"].into_iter();
+    let is_plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
+    let is_next = |attribute: Attribute<'_>| {
+        keys.any(|key| key.as_bytes() == attribute.key.as_ref()) && attribute.value.iter().all(is_plain)
+    };
+    let text = String::from_utf8_lossy(declaration);
+    let attributes: Result<Vec<_>, _> = Attributes::new(&text, "xml".len()).take(4).collect();
+    declaration.version().is_ok() && attributes.is_ok_and(|all| all.into_iter().all(is_next))
+}
+
 fn check_references(text: &[u8]) -> Result<(), Unreadable> {
     if text.contains(&b'&') {
         unescape(&String::from_utf8_lossy(text))?;
@@ -214,7 +238,7 @@ fn is_character(character: char) -> bool {
 }
 
 /// The texts of quick-xml can quote any amount of the body.
-fn explain(error: &quick_xml::Error) -> Unreadable {
+fn explain(error: quick_xml::Error) -> Unreadable {
     use quick_xml::errors::IllFormedError::{MismatchedEndTag, UnclosedReference, UnmatchedEndTag};
     ill_formed(match error {
         quick_xml::Error::IllFormed(MismatchedEndTag { .. } | UnmatchedEndTag(_)) => {
