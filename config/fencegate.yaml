@@ -104,6 +104,10 @@ version: 2
 # of this memory gets errors for these commands, and ends. From 1MiB to 1024GiB.
 #max_pipeline_bytes: 512MiB
 
+# The memory for the HTTP bodies that rules read, for all requests together. A body counts until its request is
+# answered. Past this limit, the oldest unfinished body gets overloaded. From 1MiB to 1024GiB.
+#max_buffered_body_bytes: 256MiB
+
 # Which lock guards which resource. A token that names its lock only counts for that lock's resources. With a url,
 # fencegate also watches and asks the lock service.
 #locks: 
@@ -190,7 +194,7 @@ listeners:
     # accepts every path.
     #paths: strict
 
-    # The methods that only read. Every other method is a write.
+    # The methods that only read. Every other method is a write. A rule can have its own list.
     #safe_methods: [GET, HEAD, OPTIONS, PROPFIND, REPORT, SEARCH]
 
     # pass lets clients switch to another protocol, such as WebSocket. fencegate can't fence anything on such a
@@ -205,10 +209,18 @@ listeners:
     #forwarded: true
 
     # Limits for clients.
-    #limits: { header_timeout: 10s, max_header_bytes: 64KiB, idle_timeout: 60s, max_waiting: 1024 }
+    #limits: { header_timeout: 10s, max_header_bytes: 64KiB, idle_timeout: 60s, max_waiting: 1024, max_body_bytes: 1MiB }
 
     # What happens to requests that no rule matches.
     #unmatched: { reads: pass, writes: deny }
 
     # The rules. The first rule that matches a request counts.
-    rules: [{ name: orders, match: { path: "/orders/{id}" }, resource: "orders/{id}", token: { header: Fencing-Token } }]
+    rules: [{ name: orders, match: { path: "/orders/{id:int}" }, resource: "orders/{id}", token: { header: Fencing-Token } }]
+
+    # keep is for a store that takes %2F for a character of its segment, as in a package's name. Resources keep it as
+    # %2F. With refuse, the key paths decides.
+    #encoded_slashes: refuse
+
+    # allow takes a request that asks the store for another method, in a header field such as X-HTTP-Method-Override or
+    # in _method. It is fenced under both methods.
+    #method_override: refuse

@@ -12,6 +12,7 @@ mod flights;
 mod h2;
 mod h2_abuse;
 mod h2_shares;
+mod ids;
 mod kept_connections;
 mod leases;
 mod limits;

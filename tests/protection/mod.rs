@@ -17,6 +17,7 @@ mod other_stores;
 mod own_rules;
 mod paused_upload;
 mod profiles;
+mod reads_and_writes;
 mod roles;
 mod same_data;
 mod second_job;

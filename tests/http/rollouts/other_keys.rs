@@ -182,3 +182,26 @@ fn a_rename_goes_through_gates_of_this_and_the_last_release() {
         put_in_host(gate, 34).is(412, "stale-token");
     }
 }
+
+#[test]
+fn active_gates_compare_types_and_captures() {
+    let rule = "
+      - { name: o, match: { path: /o }, captures: { id: { json: $.id, type: int } }, resource: 'o/{id}', token: { header: Fencing-Token } }";
+    let stage = Stage::new();
+    let (first, second) = (stage.ready(rule), stage.ready(rule));
+    first.send(put("/o", 34).body(r#"{"id":7}"#)).is_ok();
+    second
+        .send(put("/o", 33).body(r#"{"id":"007"}"#))
+        .is(412, "stale-token");
+    for other in [rule.replace(", type: int", ""), rule.replace("$.id", "$.order")] {
+        wait_for_standby(&stage.start("all", &other), &[&name(&first)]);
+    }
+    let locks = "locks: [{ name: o, lock: 'o/{id}', resource: 'o/{id}', required: true }]";
+    let laxer = stage
+        .setup("all", rule)
+        .listener("method_override: allow")
+        .top(locks);
+    laxer
+        .start(stage.stub.port)
+        .wait_for_log("differs in locks, method_override, required");
+}

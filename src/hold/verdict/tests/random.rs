@@ -80,7 +80,7 @@ fn the_jobs_make_each_kind_of_event_and_outcome() {
             assert_eq!(made, BTreeSet::from([$(stringify!($kind)),*]));
         };
     }
-    assert_has_all!(events.iter(), Event: Opened Delayed Command LogsIn Sent Extended AnswerBegan PathExists Exempt Finished Unsent
+    assert_has_all!(events.iter(), Event: Opened Delayed Command LogsIn Sent Extended AnswerBegan PathExists Exempt IsWrite IsRead Finished Unsent
         RolledBack Aborted Upgraded Plain BytesSent BytesReceived Probed Goodbye ClientEnded GateEnded Closed);
     let outcomes = events.iter().filter_map(|event| match event {
         Event::Finished(outcome) => Some(outcome),

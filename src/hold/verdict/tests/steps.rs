@@ -121,6 +121,8 @@ fn event(verb: &str, name: &str) -> Option<Event> {
         "run" => Event::Command(Fingerprint::of(name)),
         "answering" => Event::AnswerBegan,
         "exists" => Event::PathExists,
+        "is-write" => Event::IsWrite(write(name).effect),
+        "is-read" => Event::IsRead,
         "exempt" => Event::Exempt,
         "no-session" => Event::Finished(Outcome::NoSession),
         "wrong-login" => Event::Finished(Outcome::WrongLogin("no such user".into())),

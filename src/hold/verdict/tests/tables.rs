@@ -61,6 +61,20 @@ fn an_exempt_request_is_no_evidence_and_repeats_only_itself() {
 }
 
 #[test]
+fn the_gate_says_whether_a_request_is_a_write() {
+    check(
+        true,
+        &[
+            ("read; done; read; is-write a1; draining", "refuted: "),
+            ("read; done; read; is-write a1; draining; write a1; done", "shown"),
+            ("read; done; write a1; is-read; draining", "shown"),
+            ("write a1; draining; write a1; is-read; done", "refuted: SET a1"),
+            ("write a1; break; connect; write a1; is-read; done", "shown"),
+        ],
+    );
+}
+
+#[test]
 fn without_strict_nothing_else_changes_the_exit_code() {
     let rows = [
         "write a1; done",

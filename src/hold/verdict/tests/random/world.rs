@@ -217,6 +217,7 @@ impl World {
                 {
                     self.job.note(Event::Exempt);
                 }
+                self.job.note(Event::IsRead);
                 self.job.note(Event::AnswerBegan);
                 self.job.note(Event::PathExists);
                 self.job.answer(Outcome::Done);
@@ -227,6 +228,8 @@ impl World {
                     1 => (Outcome::Declined, State::Reached),
                     _ => (Outcome::Done, State::Reached),
                 };
+                let key = self.model.writes[writes[0]].0.key;
+                self.job.note(Event::IsWrite(write(key).effect));
                 self.job.answer(outcome);
                 self.model.set(&writes, state);
             }

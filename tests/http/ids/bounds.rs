@@ -1,0 +1,148 @@
+//! When the gate reads a body, how much of it, and whom a slow one delays.
+
+use super::captures::gzipped;
+use super::{JSON, SHOP, Shop, batch, post};
+use crate::harness::gate::{Conn, Gate, Setup, put, start_with};
+
+/// Sends the head of a batch, and waits until the gate asks for its body.
+fn begin_batch(gate: &Gate, token: u64, len: usize) -> Conn {
+    let mut client = Conn::open(gate.port);
+    client.send(format!(
+        "POST /orders/batch HTTP/1.1\r\nHost: a\r\nFencing-Token: {token}\r\nExpect: 100-continue\r\nContent-Length: {len}\r\n\r\n"
+    ));
+    assert!(client.read_head().unwrap().starts_with("HTTP/1.1 100"));
+    client
+}
+
+fn padded(len: usize) -> String {
+    let json = r#"{"orders":[{"id":7}]}"#;
+    json.to_owned() + &" ".repeat(len - json.len())
+}
+
+#[test]
+fn a_body_that_is_still_arriving_delays_no_holder_and_is_compared_at_its_end() {
+    let (store, gate) = start_with(Setup::rules(SHOP).settle_after("60s"));
+    let body = padded(100);
+    let mut old = begin_batch(&gate, 33, 100);
+    old.send(&body[..99]);
+    gate.send(put("/orders/7", 34)).is_ok();
+    old.send(&body[99..]).reply().is(412, "stale-token");
+    // The store's own 100 would be a second one.
+    begin_batch(&gate, 34, 100).send(&body).reply().is_ok();
+    assert_eq!(store.tokens(), [34, 34]);
+}
+
+#[test]
+fn a_reload_during_a_body_lets_no_write_past_the_new_rules() {
+    let (store, mut gate) = start_with(Setup::rules(SHOP));
+    let mut old = begin_batch(&gate, 33, 100);
+    gate.setup.rules = SHOP.replace("\"order/", "\"new/");
+    gate.reload();
+    gate.send(put("/orders/7", 34)).is_ok();
+    assert!(matches!(old.send(padded(100)).reply().status, 412 | 503));
+    assert_eq!(store.tokens(), [34]);
+}
+
+#[test]
+fn max_body_bytes_bounds_only_the_bodies_that_a_rule_reads() {
+    let shop = Shop::new(Setup::rules(SHOP).listener("limits: { max_body_bytes: 2KiB }"));
+    let request = |len| post("/orders/batch", JSON, padded(len));
+    shop.raises(request(2048), &["order/7"]);
+    shop.raises(request(2048).chunked(1), &["order/7"]);
+    let packed =
+        post("/orders/batch", JSON, gzipped(padded(100_000).as_bytes())).field("Content-Encoding", "gzip");
+    for request in [request(2049), request(2049).chunked(500), packed] {
+        let refusal = shop.gate.send(request.token(200));
+        assert!(
+            refusal.is(413, "bad-request").json()["detail"]
+                .to_string()
+                .contains("max_body_bytes")
+        );
+    }
+    let head =
+        "POST /orders/batch HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 9999\r\n\r\n";
+    Conn::open(shop.gate.port)
+        .send(head)
+        .reply()
+        .is(413, "bad-request");
+    shop.gate
+        .send(put("/orders/7", 200).body(padded(3_000_000)))
+        .is_ok();
+}
+
+#[test]
+fn depth_and_the_number_of_ids_are_limited() {
+    let shop = Shop::with(SHOP);
+    shop.refuses(
+        post("/orders/batch", JSON, "[".repeat(100_000)),
+        "bad-request",
+        "128",
+    );
+    shop.refuses(batch(&["7"; 10_001]), "bad-request", "10000");
+    shop.raises(batch(&["7"; 10_000]), &["order/7"]);
+}
+
+#[test]
+fn a_full_budget_ends_the_oldest_unfinished_body() {
+    let (_store, gate) = start_with(Setup::rules(SHOP).top("max_buffered_body_bytes: 1MiB"));
+    let body = padded(900_000);
+    // An announced length takes nothing.
+    let mut idle = begin_batch(&gate, 1, body.len());
+    let mut stalled = begin_batch(&gate, 1, body.len());
+    stalled.send(&body[..600_000]);
+    let mut young = begin_batch(&gate, 1, body.len());
+    young.send(&body[..600_000]);
+    let refusal = stalled.reply();
+    assert!(
+        refusal.is(503, "overloaded").json()["detail"]
+            .to_string()
+            .contains("max_buffered_body_bytes")
+    );
+    young.send(&body[600_000..]).reply().is_ok();
+    young.send(put("/orders/7", 1).bytes()).reply().is_ok();
+    idle.send(&body).reply().is_ok();
+}
+
+#[test]
+fn a_body_that_pauses_for_too_long_is_refused() {
+    let (_store, gate) = start_with(Setup::rules(SHOP).listener("limits: { idle_timeout: 2s }"));
+    begin_batch(&gate, 1, 100)
+        .send("{")
+        .reply()
+        .is(408, "bad-request");
+}
+
+#[test]
+fn a_rule_that_observes_lets_each_body_through() {
+    let rules = SHOP
+        .replace("- name:", "- mode: observe\n        name:")
+        .replace("{ name:", "{ mode: observe, name:");
+    let shop = Shop::new(Setup::rules(&rules).listener("limits: { max_body_bytes: 2KiB }"));
+    for request in [
+        batch(&["null"]),
+        post("/rpc", JSON, "{"),
+        post("/order.php", super::FORM, "id=7&_method=DELETE"),
+        post("/orders/batch", JSON, padded(300_000)),
+        post("/orders/batch", JSON, padded(300_000)).chunked(700),
+    ] {
+        shop.raises(request, &[]);
+    }
+    let lengths: Vec<_> = shop.store.journal().iter().map(|write| write.len).collect();
+    assert_eq!(lengths[3..], [300_000, 300_000]);
+    shop.gate.send(batch(&["7"]).token(34)).is_ok();
+    shop.gate.send(batch(&["8", "7"]).token(33)).is_ok();
+    for words in ["is null", "as json", "_method", "over a limit", "stale-token"] {
+        shop.gate.wait_for_log(words);
+    }
+}
+
+#[test]
+fn a_rule_that_observes_and_cannot_read_a_body_hides_no_rule_that_enforces() {
+    let shop = Shop::with(
+        "
+      - { name: seen, mode: observe, match: { path: /a, json: { $.kind: x } }, resource: seen, token: { header: Fencing-Token } }
+      - { name: a, match: { path: /a }, resource: a, token: { header: Fencing-Token } }",
+    );
+    shop.raises(post("/a", JSON, "{"), &["a"]);
+    shop.raises(post("/a", JSON, padded(2_000_000)), &["a"]);
+}

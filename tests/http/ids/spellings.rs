@@ -1,0 +1,99 @@
+//! Encoded slashes, other methods, quoted values, and the fixed text of a rule that spares requests a fence.
+
+use super::{FORM, JSON, SHOP, Shop, post};
+use crate::harness::gate::{Setup, ask};
+
+#[test]
+fn a_kept_slash_is_a_character_of_its_segment() {
+    let rule = "
+      - { name: package, match: { path: '/{name}' }, resource: 'package/{name}', token: { header: Fencing-Token } }";
+    let write = |target| ask("PUT", target).body("v");
+    Shop::with(rule).refuses(write("/@team%2fx"), "ambiguous-path", "encoded_slashes: keep");
+    let shop = Shop::new(Setup::rules(rule).listener("encoded_slashes: keep"));
+    for target in ["/@team%2fx", "/%40team%2Fx"] {
+        shop.raises(write(target), &["package/@team%2Fx"]);
+    }
+    assert_eq!(shop.store.journal()[0].target, "/@team%2fx");
+    shop.refuses(write("/a%2F..%2Fb"), "ambiguous-path", ".. segment");
+}
+
+#[test]
+fn an_allowed_override_is_fenced_under_both_methods() {
+    let rules = "
+      - { name: post, match: { path: /a, methods: [POST] }, resource: post, token: &token { header: Fencing-Token } }
+      - { name: patch, match: { path: /a, methods: [PATCH] }, resource: patch, token: *token }
+      - { name: login, match: { path: /login, methods: [POST] }, action: pass }
+      - { name: gone, match: { path: /page, methods: [DELETE] }, captures: { id: { form: id } }, resource: 'gone/{id}', token: *token }
+      - { name: page, match: { path: /page }, resource: page, token: *token }";
+    let over = |method, target, other| ask(method, target).field("X-HTTP-Method-Override", other);
+    let in_form = || post("/page", FORM, "id=7&_method=delete");
+    let strict = Shop::with(rules);
+    for request in [over("POST", "/a", "PATCH"), in_form(), in_form().chunked(4)] {
+        strict.refuses(request, "method-override", "method_override: allow");
+    }
+    strict.raises(post("/page", FORM, "id=7&_method=post"), &["page"]);
+
+    let shop = Shop::new(Setup::rules(rules).listener("method_override: allow"));
+    shop.raises(over("POST", "/a", "patch"), &["patch", "post"]);
+    shop.raises(post("/a?_method=PATCH", JSON, "{}"), &["patch", "post"]);
+    shop.raises(in_form(), &["gone/7", "page"]);
+    shop.raises(in_form().chunked(4), &["gone/7", "page"]);
+    shop.refuses(over("POST", "/login", "DELETE"), "unmatched-write", "no rule");
+    shop.refuses(
+        over("POST", "/a", "PATCH, PUT"),
+        "method-override",
+        "name one method",
+    );
+    for (method, other) in [("GET", "PATCH"), ("POST", "GET")] {
+        shop.gate.send(over(method, "/a", other)).is(428, "missing-token");
+    }
+}
+
+#[test]
+fn a_quoted_value_matches_as_without_its_quotes() {
+    // So many rules get an index.
+    let many = (0..40).map(|n| {
+        format!("\n      - {{ name: r{n}, match: {{ headers: {{ SOAPAction: 'urn:{n}' }} }}, action: deny }}")
+    });
+    for others in [String::new(), many.collect()] {
+        let shop = Shop::with(&format!(
+            "{others}
+      - {{ name: a, match: {{ headers: {{ SOAPAction: 'urn:close' }} }}, resource: a, token: &token {{ header: Fencing-Token }} }}
+      - {{ name: b, match: {{ headers: {{ SOAPAction: '\"urn:open\"' }} }}, resource: b, token: *token }}"
+        ));
+        let action = |value| ask("POST", "/soap").field("SOAPAction", value);
+        for (value, resource) in [
+            ("urn:close", "a"),
+            ("\"urn:close\"", "a"),
+            ("urn:open", "b"),
+            ("\"urn:open\"", "b"),
+        ] {
+            shop.raises(action(value), &[resource]);
+        }
+        shop.refuses(action("\"URN:close\""), "bad-request", "SOAPAction");
+    }
+}
+
+#[test]
+fn a_rule_that_spares_a_request_takes_only_the_plain_spelling() {
+    let shop = Shop::with(&format!(
+        "{SHOP}
+      - {{ name: quote, match: {{ path: '/orders/{{id}}/quote', methods: [POST] }}, action: pass }}
+      - {{ name: price, match: {{ path: '/orders/{{id}}/{{kind}}:preis ä' }}, safe_methods: [POST], reads: ignore, resource: none, token: *token }}
+      - {{ name: action, match: {{ path: '/orders/{{id:int}}/{{action}}' }}, resource: 'order/{{id}}', token: *token }}"
+    ));
+    for target in [
+        "/orders/7/quote",
+        "/orders/%37/quote",
+        "/orders/7/%61:preis%20%C3%A4",
+    ] {
+        shop.raises(ask("POST", target), &[]);
+    }
+    for target in [
+        "/orders/7/%71uote",
+        "/%6Frders/7/quote",
+        "/orders/7/a%3Apreis%20%C3%A4",
+    ] {
+        shop.raises(ask("POST", target), &["order/7"]);
+    }
+}
