@@ -1,6 +1,6 @@
 //! Runs the steps of a selector on a tree, and decodes the values that they lead to.
 //!
-//! Each step leads from one list of nodes to the next, and visits a node at most twice. So the time is linear in the
+//! Each step leads from one list of nodes to the next, and visits each node only a few times. So the time is linear in the
 //! size of the tree, also for `//a//b`.
 
 use std::borrow::Cow;
@@ -185,12 +185,7 @@ impl Evaluator<'_, '_> {
         if written == key.as_bytes() && written.iter().all(is_literal) {
             return Ok(true);
         }
-        let differs = |(left, right): (&u8, &u8)| !left.eq_ignore_ascii_case(right);
-        let mut literal = written
-            .iter()
-            .zip(key.as_bytes())
-            .take_while(|(l, r)| is_literal(l) && r.is_ascii());
-        if literal.any(differs) {
+        if begins_differently(written, key) {
             return Ok(false);
         }
         match json::unescape(self.tree.charset.decode_name(written, key.is_ascii())?) {
@@ -365,6 +360,13 @@ impl Cursor {
         let (Cursor::At(id) | Cursor::Inside(id) | Cursor::Absent(id)) = self;
         id
     }
+}
+
+/// Whether a JSON key is no spelling of `wanted`. This test decodes nothing, and it rules out most keys.
+fn begins_differently(written: &[u8], wanted: &str) -> bool {
+    let pairs = written.iter().zip(wanted.as_bytes());
+    let mut comparable = pairs.take_while(|(left, right)| is_literal(left) && right.is_ascii());
+    comparable.any(|(left, right)| !left.eq_ignore_ascii_case(right))
 }
 
 /// Whether this byte of a JSON string stands for itself in each character set.

@@ -31,15 +31,7 @@ impl FieldName {
     /// # Errors
     /// The text says what is wrong, and how to write the name.
     pub(super) fn parse(text: &str) -> Result<FieldName, &'static str> {
-        if text.starts_with(['$', '/']) && text[1..].starts_with(['.', '[', '/']) || text.contains("[*]") {
-            return Err("a form has names and no paths; write id, order[id] or orders[][id]");
-        }
-        if text.matches('[').count() != text.matches(']').count() {
-            return Err("its brackets don't pair; write id, order[id] or orders[][id]");
-        }
-        if all_parts(text).any(|part| !part.is_empty() && is_index(part)) {
-            return Err("a form's selector has no numbers; orders[][id] takes the id of each order");
-        }
+        check_spelling(text)?;
         let parts: Vec<String> = named_parts(text).map(str::to_owned).collect();
         if parts.is_empty() {
             return Err("it has no name; write id, order[id] or orders[][id]");
@@ -94,13 +86,8 @@ impl FieldName {
     /// Spring and ASP.NET write `order.id` for `order[id]`, and ASP.NET ignores letter case.
     fn is_similar_with_dots(&self, name: &str) -> bool {
         let mut found = dotted_parts(name);
-        let mut wanted = self.wanted().flat_map(dotted_parts);
         // `id.x` is no spelling of `id`: browsers send it for a button with an image.
-        wanted.all(|wanted| {
-            found
-                .next()
-                .is_some_and(|part| is_same_ignoring_case(part, wanted))
-        }) && found.next().is_none()
+        begins_with(&mut found, self.wanted().flat_map(dotted_parts)) && found.next().is_none()
     }
 
     /// PHP ends a name at a NUL. Before the first pair of brackets, it writes `_` for a dot, a space and a `[`.
@@ -139,6 +126,20 @@ impl FieldName {
     fn wanted(&self) -> impl Iterator<Item = &str> {
         self.parts.iter().map(String::as_str)
     }
+}
+
+fn check_spelling(text: &str) -> Result<(), &'static str> {
+    let is_path = ["$.", "$[", "//"].iter().any(|start| text.starts_with(start));
+    if is_path || text.contains("[*]") {
+        return Err("a form has names and no paths; write id, order[id] or orders[][id]");
+    }
+    if text.matches('[').count() != text.matches(']').count() {
+        return Err("its brackets don't pair; write id, order[id] or orders[][id]");
+    }
+    if all_parts(text).any(|part| !part.is_empty() && is_index(part)) {
+        return Err("a form's selector has no numbers; orders[][id] takes the id of each order");
+    }
+    Ok(())
 }
 
 /// The parts between the brackets. After a bracket, a dot separates parts too, as in `orders[0].id`.

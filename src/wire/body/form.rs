@@ -49,9 +49,8 @@ pub(super) fn decode(
     plus_is_space: bool,
     charset: Charset,
 ) -> Result<Cow<'_, str>, Unreadable> {
-    let has_two_digits =
-        |at: usize| matches!(value.get(at + 1..at + 3), Some(two) if two.iter().all(u8::is_ascii_hexdigit));
-    if !memchr::memchr_iter(b'%', value).all(has_two_digits) {
+    let is_hex = |at: usize| value.get(at).is_some_and(u8::is_ascii_hexdigit);
+    if !memchr::memchr_iter(b'%', value).all(|at| is_hex(at + 1) && is_hex(at + 2)) {
         return Err(Unreadable::about("a % lacks its two hex digits in", value));
     }
     match unescape(value, plus_is_space) {

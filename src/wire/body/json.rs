@@ -29,6 +29,7 @@ pub(super) fn unescape(text: Cow<'_, str>) -> Option<Cow<'_, str>> {
     serde_json::from_str(&format!("\"{text}\"")).ok().map(Cow::Owned)
 }
 
+/// The small methods run for each token. Without `inline(always)`, they stay calls, and reading is slower.
 struct JsonReader<'s> {
     source: &'s [u8],
     /// The next byte. After an error, it is the place of the defect.

@@ -126,16 +126,10 @@ impl<'a> Body<'a> {
                 MediaKind::UrlEncoded | MediaKind::Other => document.transcoded.is_none(),
             };
         };
-        let names = || selector.steps().iter().filter_map(Step::name);
-        [names().next(), names().next_back()]
-            .into_iter()
-            .flatten()
-            .any(|name| {
-                let values = form
-                    .evaluator(content)
-                    .select(&[Step::Field(FieldName::literal(name))]);
-                !values.is_ok_and(|values| values.is_empty())
-            })
+        let evaluator = form.evaluator(content);
+        let has_field = |name| evaluator.select(&[Step::Field(FieldName::literal(name))]) != Ok(Vec::new());
+        let mut names = selector.steps().iter().filter_map(Step::name);
+        names.next().is_some_and(has_field) || names.next_back().is_some_and(has_field)
     }
 
     /// The bytes without their `Content-Encoding`.
@@ -173,10 +167,10 @@ impl Reading {
             Format::Form => None,
         };
         let source = transcoded.as_deref().unwrap_or(content);
-        let mark = transcoded
-            .as_ref()
-            .map(|_| Label::Utf16)
-            .or(Label::of_mark(content));
+        let mark = match transcoded {
+            Some(_) => Some(Label::Utf16),
+            None => Label::of_mark(content),
+        };
         let tree = match format {
             Format::Json => json::read(source, Charset::of(source, &[mark, label])?)?,
             Format::Xml => xml::read(source, Charset::of(source, &[mark, label, xml::label(source)?])?)?,

@@ -1,5 +1,5 @@
-//! The input is a form in the encoding of a query. Each value that a simple store finds must be among the gate's values,
-//! whether or not that store also splits at a semicolon.
+//! The input is a form in the encoding of a query. Each value that a simple store finds must be among the gate's
+//! values, whether or not that store also splits at a semicolon.
 
 use percent_encoding::percent_decode;
 
