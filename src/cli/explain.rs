@@ -8,7 +8,7 @@ use super::failed::{Failed, print};
 use crate::base::percent;
 use crate::config;
 use crate::gate::{Asked, Config, Lines, Protocol, Settings};
-use crate::protocols::http::{self, Http};
+use crate::protocols::http::Http;
 
 /// The arguments of `fencegate explain`.
 #[derive(clap::Args)]
@@ -65,7 +65,8 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let wrong = |message| Failed::wrong(format!("fencegate: {message}"));
     let chosen = choose(&config, arguments).map_err(wrong)?;
     let explained = match &arguments.body {
-        Some(body) => explain_with_body(chosen, &asked, body),
+        Some(body) => read_body(body)
+            .and_then(|body| chosen.settings.explain_with_body(&chosen.listener, &asked, &body)),
         None => chosen.settings.explain(&chosen.listener, &asked),
     };
     let mut lines = Lines(explained.map_err(wrong)?);
@@ -73,20 +74,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     print(&lines.0)
 }
 
-fn explain_with_body(
-    chosen: &config::Configured<Box<dyn Settings>>,
-    asked: &Asked,
-    body: &str,
-) -> Result<String, String> {
-    let settings = chosen.settings.as_any().downcast_ref::<http::Settings>();
-    let settings = settings.ok_or("--body is only for a listener that speaks HTTP")?;
-    let bytes = match body.strip_prefix('@') {
-        Some(path) => {
-            std::fs::read(path).map_err(|error| format!("--body: {path} can't be read: {error}"))?
-        }
-        None => body.into(),
-    };
-    http::explain(&chosen.listener, settings, asked, Some(&bytes))
+fn read_body(argument: &str) -> Result<Vec<u8>, String> {
+    match argument.strip_prefix('@') {
+        Some(path) => std::fs::read(path).map_err(|error| format!("--body: {path} can't be read: {error}")),
+        None => Ok(argument.into()),
+    }
 }
 
 /// The listener that `--listener` names, or that is at the URL's address. Otherwise the first HTTP listener,

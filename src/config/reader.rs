@@ -44,6 +44,14 @@ impl<'t> Item<'t> {
         let what = Some(what.into());
         Item { what, ..self.clone() }
     }
+
+    /// How many keys it has, if it is a map.
+    pub(crate) fn entry_count(&self) -> usize {
+        match &self.node.value {
+            Value::Map(entries) => entries.len(),
+            _ => 0,
+        }
+    }
 }
 
 /// The path of a key in the map at `path`, as `listeners[0].bind`.

@@ -5,19 +5,18 @@ use std::fmt::Debug;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
-use super::recheck::Recheck;
-use super::sessions::Change;
-use super::{Asked, CurrentGate, Gate, GateContext, GateOnCore, PROOF_MAX, Protocol, Siblings, entry};
+#[cfg(doc)]
+use super::Protocol;
+use super::explain::NO_BODY;
+use super::{Asked, GateContext, Siblings};
 use crate::base::Idle;
-use crate::config::{self, Listener};
+use crate::config::Listener;
 use crate::decide::proof::{self, Case};
-use crate::decide::rules::{Former, Mode, Rename, Renaming, RuleTerms, Rules, take_over_all};
+use crate::decide::rules::{Rename, Renaming, RuleTerms};
 use crate::gate::upstream::{Amiss, Finding, OwnLogin};
 use crate::net::Watched;
 use crate::observe::{Decisions, UpstreamLevels};
@@ -48,6 +47,12 @@ pub trait Settings: Debug + Send + Sync {
     /// # Errors
     /// What is wrong with the question.
     fn explain(&self, listener: &Listener, asked: &Asked) -> Result<String, String>;
+
+    /// See [`Protocol::explain_with_body`].
+    #[doc(hidden)]
+    fn explain_with_body(&self, _: &Listener, _: &Asked, _body: &[u8]) -> Result<String, String> {
+        Err(NO_BODY.into())
+    }
 
     /// The name of the lock that guards a resource, if an entry of `locks` covers it.
     fn lock_of(&self, _resource: &str) -> Option<String> {
@@ -142,6 +147,11 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     /// # Errors
     /// What is wrong with the question.
     fn explain(&self, asked: &Asked) -> Result<String, String>;
+    /// See [`Protocol::explain_with_body`].
+    #[doc(hidden)]
+    fn explain_with_body(&self, _: &Asked, _body: &[u8]) -> Result<String, String> {
+        Err(NO_BODY.into())
+    }
     /// See [`Protocol::probe`].
     fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>>;
     /// See [`Protocol::try_login`]. A fault stays in [`AnyGate::finding`] until a later trial succeeds.
@@ -196,7 +206,7 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     }
 }
 
-type Proving<'a> = Pin<Box<dyn Future<Output = Vec<proof::Finding>> + Send + 'a>>;
+pub(super) type Proving<'a> = Pin<Box<dyn Future<Output = Vec<proof::Finding>> + Send + 'a>>;
 
 /// One core's part of a listener of any protocol. It stays when the listener gets a new gate.
 pub trait Part: Debug + Send {
@@ -215,283 +225,4 @@ pub trait Part: Debug + Send {
     fn reset(&self);
     /// See [`Protocol::end`].
     fn end(&self);
-}
-
-impl<P: Protocol> Settings for TypedSettings<P> {
-    fn gate(
-        &self,
-        listener: &Arc<Listener>,
-        context: &GateContext,
-        before: Option<&dyn AnyGate>,
-    ) -> Arc<dyn AnyGate> {
-        self.merged_gate(listener, context, before.as_slice())
-    }
-
-    fn merged_gate(
-        &self,
-        listener: &Arc<Listener>,
-        context: &GateContext,
-        before: &[&dyn AnyGate],
-    ) -> Arc<dyn AnyGate> {
-        let before: Vec<&Gate<P>> = before.iter().filter_map(|before| typed(*before)).collect();
-        Arc::new(Gate::new(
-            Arc::clone(listener),
-            Arc::clone(&self.0),
-            context,
-            &before,
-        ))
-    }
-
-    fn explain(&self, listener: &Listener, asked: &Asked) -> Result<String, String> {
-        P::explain(listener, &self.0, asked)
-    }
-
-    fn lock_of(&self, resource: &str) -> Option<String> {
-        P::rules(&self.0).former().guards.name_of(resource)
-    }
-
-    fn renames(&self, before: &dyn Settings) -> bool {
-        self.renaming(before) == Some(Renaming::Renamed)
-    }
-
-    fn renaming(&self, before: &dyn Settings) -> Option<Renaming> {
-        let before = before.as_any().downcast_ref::<P::Settings>()?;
-        Some(Former::renaming(&**P::rules(&self.0), P::rules(before)))
-    }
-
-    fn renamed_fences(&self, before: Option<&dyn Settings>) -> Vec<Rename> {
-        let rules = P::rules(&self.0);
-        let earlier: Vec<_> = match before {
-            Some(before) => before.as_any().downcast_ref().map(P::rules).into_iter().collect(),
-            None => rules.former().iter().collect(),
-        };
-        earlier
-            .into_iter()
-            .flat_map(|earlier| rules.renamed_fences(earlier))
-            .collect()
-    }
-
-    fn inherit(&self, before: &[&dyn Settings]) {
-        let before = before.iter().filter_map(|one| one.as_any().downcast_ref());
-        take_over_all(&**P::rules(&self.0), before.map(P::rules));
-    }
-
-    fn descriptions(&self, describe: &dyn Fn() -> String) -> Vec<Arc<str>> {
-        let former = P::rules(&self.0).former();
-        let present = former.description.get_or_init(|| describe().into());
-        let earlier = former.iter().filter_map(|rules| rules.former().description.get());
-        [present].into_iter().chain(earlier).cloned().collect()
-    }
-
-    fn recall(&self, earlier: &dyn Settings) {
-        if let Some(earlier) = earlier.as_any().downcast_ref() {
-            Former::recall(&**P::rules(&self.0), P::rules(earlier));
-        }
-    }
-
-    fn keeps_old_names(&self) -> bool {
-        !P::rules(&self.0).former().is_empty()
-    }
-
-    fn s3_domains(&self) -> Option<Vec<String>> {
-        Some(P::rules(&self.0).former().s3.as_ref()?.names())
-    }
-
-    fn reader(&self) -> ReadSettings {
-        |text| {
-            let (mut config, _warnings) = config::parse("", text, &|_| None, &[&entry::<P>()]).ok()?;
-            Some(config.listeners.pop()?.settings)
-        }
-    }
-
-    fn is_stricter_than(&self, before: &dyn Settings) -> bool {
-        let before = before.as_any().downcast_ref::<P::Settings>();
-        before.is_none_or(|before| P::rules(&self.0).is_stricter_than(P::rules(before)))
-    }
-
-    fn credentials(&self) -> Option<Arc<dyn Watched>> {
-        P::credentials(&self.0)
-    }
-
-    fn records_sessions(&self) -> bool {
-        P::records_sessions(&self.0)
-    }
-
-    fn proves_alone(&self) -> bool {
-        P::proves_alone(&self.0)
-    }
-
-    fn as_any(&self) -> &dyn Any {
-        &*self.0
-    }
-}
-
-/// The settings of a listener that speaks `P`.
-#[derive(Debug)]
-pub(super) struct TypedSettings<P: Protocol>(pub(super) Arc<P::Settings>);
-
-impl<P: Protocol> AnyGate for Gate<P> {
-    fn part(self: Arc<Self>) -> Box<dyn Part> {
-        Box::new(CorePart {
-            current_gate: CurrentGate::new(self),
-            replaced: Mutex::default(),
-            recheck: Recheck::default(),
-        })
-    }
-
-    fn rule_counters(&self) -> Vec<(Option<&RuleTerms>, &Decisions)> {
-        let rules = P::rules(&self.settings).terms().map(Some);
-        rules.chain([None]).zip(&self.decisions).collect()
-    }
-
-    fn explain(&self, asked: &Asked) -> Result<String, String> {
-        P::explain(&self.listener, &self.settings, asked)
-    }
-
-    fn keeps_old_names(&self) -> bool {
-        !P::rules(&self.settings).former().is_empty()
-    }
-
-    fn probe(self: Arc<Self>) -> Pin<Box<dyn Future<Output = Result<(), Amiss>> + Send>> {
-        Box::pin(async move { P::probe(&self).await })
-    }
-
-    fn try_login(&self) -> Pin<Box<dyn Future<Output = OwnLogin> + Send + '_>> {
-        Box::pin(async {
-            let trying = tokio::time::timeout(PROOF_MAX, P::try_login(self));
-            let found = trying.await.unwrap_or(OwnLogin::Unknown);
-            if let Some(following) = &self.following {
-                following.note_login(&found);
-            }
-            found
-        })
-    }
-
-    fn finding(&self) -> Option<Finding> {
-        self.following.as_ref()?.finding()
-    }
-
-    fn upstream_levels(&self) -> Option<UpstreamLevels> {
-        Some(self.slots.levels())
-    }
-
-    fn forget_primary(&self) -> Option<Result<(), String>> {
-        let outcome = self.following.as_ref()?.overrule()?;
-        Some(outcome.map_err(|error| error.to_string()))
-    }
-
-    fn prove<'a>(&'a self, cases: &'a [Arc<Case>]) -> Proving<'a> {
-        Box::pin(P::prove(self, cases))
-    }
-
-    fn end_outdated_sessions(&self, latest: Option<&dyn AnyGate>, others: &[&dyn AnyGate]) -> usize {
-        let follows = latest
-            .and_then(typed)
-            .is_some_and(|latest| P::follows(self, latest));
-        let mut changes = Vec::new();
-        for other in others {
-            if let Some(other) = typed::<P>(*other) {
-                changes.extend(other.changes_from(self, follows));
-                self.add_successor(other);
-            } else {
-                let mut rules = other.rule_counters().into_iter().filter_map(|(rule, _)| rule);
-                changes.extend(
-                    rules
-                        .any(|rule| rule.mode == Mode::Enforce)
-                        .then_some(Change::Other),
-                );
-            }
-        }
-        self.sessions.end_outdated(changes, follows)
-    }
-
-    fn end_stranded_sessions(&self, latest: &dyn AnyGate) -> usize {
-        match typed(latest).is_some_and(|latest| P::follows(self, latest)) {
-            true => 0,
-            false => self.sessions.end_outdated(vec![Change::Other], false),
-        }
-    }
-
-    fn has_overruled_work(&self) -> bool {
-        self.sessions.has_overruled_work()
-    }
-
-    fn prepare_for_sessions_of(&self, earlier: &dyn AnyGate) {
-        if let Some(earlier) = typed::<P>(earlier) {
-            P::rules(&self.settings).is_stricter_than(P::rules(&earlier.settings));
-        }
-    }
-
-    fn join(&self, siblings: &Arc<Siblings>) {
-        self.siblings.get_or_init(|| Arc::clone(siblings));
-    }
-
-    fn loose_sessions(&self) -> usize {
-        self.sessions.loose()
-    }
-}
-
-/// The gate with its own type, if it speaks `P`.
-fn typed<P: Protocol>(gate: &dyn AnyGate) -> Option<&Gate<P>> {
-    (gate as &dyn Any).downcast_ref()
-}
-
-/// One core's part of a listener, and the earlier gates that are still in use.
-#[derive(Debug)]
-struct CorePart<P: Protocol> {
-    current_gate: CurrentGate<P>,
-    /// Requests that began under an earlier gate give their connections back to it.
-    replaced: Mutex<Vec<Weak<GateOnCore<P>>>>,
-    recheck: Recheck,
-}
-
-impl<P: Protocol> CorePart<P> {
-    /// Does this for the core's part of the current gate, and of the earlier ones that are still in use.
-    fn each(&self, act: fn(&P::Core)) {
-        act(&self.current_gate.get().core);
-        self.replaced.lock().retain(|earlier| {
-            let earlier = earlier.upgrade();
-            earlier.iter().for_each(|earlier| act(&earlier.core));
-            earlier.is_some()
-        });
-    }
-}
-
-impl<P: Protocol> Part for CorePart<P> {
-    fn serve(
-        &self,
-        socket: TcpStream,
-        peer: SocketAddr,
-        idle: Arc<Idle>,
-    ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        let gate = &self.current_gate.get().gate;
-        if !gate.takes_host(peer.ip()) {
-            return gate.refuse_host(socket, peer.ip().to_canonical());
-        }
-        Box::pin(P::serve(self.current_gate.clone(), socket, peer, idle))
-    }
-
-    fn replace(&self, gate: Arc<dyn AnyGate>) {
-        let gate: Arc<dyn Any + Send + Sync> = gate;
-        let gate = gate
-            .downcast::<Gate<P>>()
-            .expect("a listener that speaks another protocol gets a part of its own");
-        let before = self.current_gate.0.swap(GateOnCore::new(gate));
-        before.is_replaced.store(true, Ordering::Relaxed);
-        before.replacing.notify_waiters();
-        self.replaced.lock().push(Arc::downgrade(&before));
-    }
-
-    fn sweep(&self) {
-        self.each(P::sweep);
-        self.recheck.start_if_due(&self.current_gate.get().gate);
-    }
-
-    fn reset(&self) {
-        self.each(P::reset);
-    }
-
-    fn end(&self) {
-        self.each(P::end);
-    }
 }

@@ -158,6 +158,8 @@ impl Lines {
     }
 }
 
+pub(super) const NO_BODY: &str = "a body is only for a listener that speaks HTTP; leave it out";
+
 /// What a verdict is about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Unit {

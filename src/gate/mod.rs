@@ -21,6 +21,7 @@ mod session_state;
 mod sessions;
 mod siblings;
 mod successors;
+mod typed;
 pub mod upstream;
 
 use std::fmt::Debug;
@@ -36,7 +37,6 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 pub(crate) use self::any::ReadSettings;
-use self::any::TypedSettings;
 pub use self::any::{AnyGate, Part, Settings};
 pub(crate) use self::explain::Unit;
 pub use self::explain::{Asked, Lines};
@@ -48,6 +48,7 @@ use self::sessions::OpenSessions;
 pub(crate) use self::sessions::{OUTDATED, OpenSession};
 pub(crate) use self::siblings::Siblings;
 use self::successors::Successor;
+use self::typed::TypedSettings;
 use self::upstream::{Amiss, Following, Guide, OwnLogin, Pool, Route, Search, Slots};
 use crate::base::Idle;
 use crate::config::{self, Configured, Listener, Map, ProtocolEntry, Reader, Section};
@@ -119,6 +120,20 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// # Errors
     /// What is wrong with the question.
     fn explain(listener: &Listener, settings: &Self::Settings, asked: &Asked) -> Result<String, String>;
+
+    /// [`Protocol::explain`] for a request with a body.
+    ///
+    /// # Errors
+    /// What is wrong with the question.
+    #[doc(hidden)]
+    fn explain_with_body(
+        _: &Listener,
+        _: &Self::Settings,
+        _: &Asked,
+        _body: &[u8],
+    ) -> Result<String, String> {
+        Err(explain::NO_BODY.into())
+    }
 
     /// Makes one core's part of a gate.
     fn core(gate: &Gate<Self>) -> Self::Core;

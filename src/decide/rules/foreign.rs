@@ -7,6 +7,7 @@ use std::sync::OnceLock;
 
 use regex::Regex;
 
+use super::id_type::IdType;
 use super::pieces::quoted;
 
 /// The kinds of patterns that the configuration has.
@@ -208,7 +209,13 @@ fn own_syntax(rest: &str, syntax: Syntax) -> Option<usize> {
         return Some(rest.len() - after.len());
     }
     let (inside, _) = rest.strip_prefix('{')?.split_once('}')?;
-    let name = inside.strip_prefix('*').filter(|_| syntax == Path);
+    let typed = inside
+        .split_once(':')
+        .filter(|(_, word)| IdType::named(word.trim()).is_some());
+    let name = typed
+        .map(|(name, _)| name)
+        .or(inside.strip_prefix('*'))
+        .filter(|_| syntax == Path);
     let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"_-".contains(&b);
     name.unwrap_or(inside)
         .bytes()

@@ -15,8 +15,10 @@ mod former;
 mod glob;
 mod guard;
 mod http;
+mod id_type;
 mod index;
 mod kinds;
+mod list_options;
 mod miss;
 mod name_pattern;
 mod named;
@@ -48,15 +50,16 @@ pub use self::former::{Former, take_over};
 pub use self::guard::LockNames;
 pub(crate) use self::guard::{Guards, NAME_BYTES_MAX};
 pub(crate) use self::http::{
-    AddedTerms, BodyCondition, Content, IdSource, IdType, Judged, ListOptions, NamedCapture, PathFrom,
-    check_capture_name,
+    AddedTerms, BodyCondition, Content, IdSource, Judged, NamedCapture, PathFrom, check_capture_name,
 };
 pub use self::http::{
     Carrier, Conditions, Denial, FenceRule, HostPattern, Judgement, Pattern, Request, Rule, RuleSet,
     SAFE_METHODS, Template, TokenSource, Tried, ValuePattern, is_field_name, why,
 };
+pub(crate) use self::id_type::IdType;
 pub use self::index::Demands;
 pub use self::kinds::{Kinds, Misfits};
+pub(crate) use self::list_options::ListOptions;
 pub(crate) use self::miss::Miss;
 pub(crate) use self::name_pattern::NamePattern;
 pub(crate) use self::named::{BY_LOCK, FieldValue, LIST_BYTES_MAX, LOCKS_MAX, Locks, changes_locks};

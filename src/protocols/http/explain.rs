@@ -24,11 +24,11 @@ struct Question<'q> {
 }
 
 /// Explains the request that is asked about.
-pub(crate) fn explain(
+pub fn explain(
     listener: &Listener,
     settings: &Settings,
     asked: &Asked,
-    body: Option<&[u8]>,
+    body: &[u8],
 ) -> Result<String, String> {
     let [method, url] = &asked.words[..] else {
         return Err(
@@ -48,7 +48,7 @@ pub(crate) fn explain(
     let question = Question {
         settings,
         asked,
-        body: body.unwrap_or_default(),
+        body,
         body_bytes_max: listener.added.max_body_bytes,
     };
     let mut findings = Lines::default();

@@ -34,7 +34,6 @@ use tokio::net::TcpStream;
 pub use self::answer::Answer;
 pub use self::client::Peer;
 use self::client::Workspace;
-pub(crate) use self::explain::explain;
 pub use self::settings::{CommitPoint, Errors, HttpKeys, Limits, Redirects, Settings, Upgrades};
 use crate::base::Idle;
 use crate::config::{Configured, Credentials, Listener, Reader};
@@ -80,7 +79,16 @@ impl Protocol for Http {
     }
 
     fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Result<String, String> {
-        explain::explain(listener, settings, asked, None)
+        explain::explain(listener, settings, asked, &[])
+    }
+
+    fn explain_with_body(
+        listener: &Listener,
+        settings: &Settings,
+        asked: &Asked,
+        body: &[u8],
+    ) -> Result<String, String> {
+        explain::explain(listener, settings, asked, body)
     }
 
     fn core(gate: &Gate) -> Core {

@@ -89,6 +89,7 @@ struct Question {
     words: Vec<String>,
     #[serde(default)]
     headers: Vec<String>,
+    body: Option<String>,
     resource: Option<String>,
     token: Option<String>,
     from: Option<IpAddr>,
@@ -114,9 +115,11 @@ pub(super) async fn explain(State(admin): State<Admin>, request: Request) -> Res
         token: question.token,
         from: question.from.unwrap_or(Ipv4Addr::LOCALHOST.into()),
     };
-    let text = blocking(move || gate.explain(&asked))
-        .await?
-        .map_err(Problem::bad)?;
+    let explain = move || match question.body {
+        Some(body) => gate.explain_with_body(&asked, body.as_bytes()),
+        None => gate.explain(&asked),
+    };
+    let text = blocking(explain).await?.map_err(Problem::bad)?;
     let findings = text.lines().filter_map(|line| line.split_once(' '));
     let findings: Vec<Value> = findings
         .map(|(label, text)| json!({ "label": label, "text": text.trim_start() }))

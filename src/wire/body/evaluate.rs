@@ -55,6 +55,9 @@ impl<'t, 's> Evaluator<'t, 's> {
     }
 
     pub(super) fn select(&self, steps: &[Step]) -> Result<Vec<Value<'s>>, Unreadable> {
+        if self.is_single_call(steps) {
+            return Ok(Vec::new());
+        }
         let cursors = self.walk(steps)?;
         if cursors.len() > VALUES_MAX {
             return Err(Unreadable::new(format_args!(
@@ -203,6 +206,15 @@ impl Evaluator<'_, '_> {
             }
             _ => Ok(None),
         }
+    }
+
+    /// Whether `$[*].name` meets an object that is no list of objects for any store. Many APIs take one call or a list of
+    /// calls at one URL, and another selector is for the single call.
+    fn is_single_call(&self, steps: &[Step]) -> bool {
+        let is_object = |id: NodeId| matches!(self.tree.node(id).content, Content::Object { .. });
+        let is_call = |id: NodeId| is_object(id) && !self.tree.children(id).all(is_object);
+        matches!(steps, [Step::Documents, Step::Each, Step::Key(_), ..])
+            && self.tree.children(ROOT).all(is_call)
     }
 
     /// PHP goes through an object as through a list, and Jackson can take a single value for a list.

@@ -103,8 +103,7 @@ impl<'a> Body<'a> {
         let Ok(reading) = self.reading(selector.format(), content) else {
             return Ok(Vec::new());
         };
-        let values = reading.evaluator(content).select(selector.steps());
-        let values = values.map_err(|error| error.at_selector(selector.as_str()))?;
+        let values = reading.evaluator(content).select(selector.steps())?;
         let is_also_a_form = match selector.format() {
             Format::Form => !values.is_empty() && reading.is_mislabelled_document(content),
             Format::Json | Format::Xml => {
@@ -112,7 +111,7 @@ impl<'a> Body<'a> {
             }
         };
         if is_also_a_form {
-            return Err(Unreadable::new(ALSO_A_FORM).at_selector(selector.as_str()));
+            return Err(Unreadable::new(ALSO_A_FORM));
         }
         Ok(values)
     }
@@ -153,8 +152,7 @@ impl Selector {
         plus_is_space: bool,
     ) -> Result<Vec<Value<'q>>, Unreadable> {
         let tree = form::read(query.as_bytes(), Charset::Utf8, plus_is_space)?;
-        let values = Evaluator::new(&tree, query.as_bytes()).select(self.steps());
-        values.map_err(|error| error.at_selector(self.as_str()))
+        Evaluator::new(&tree, query.as_bytes()).select(self.steps())
     }
 }
 

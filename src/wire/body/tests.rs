@@ -530,7 +530,7 @@ fn an_error_names_its_place_and_quotes_little() {
     let twice = Body::new(br#"{"id":1,"id":2}"#, &[], 0)
         .select(&selector("$.id"))
         .unwrap_err();
-    assert_eq!(twice.to_string(), "$.id: an object has this key twice: \"id\"");
+    assert_eq!(twice.to_string(), "an object has this key twice: \"id\"");
 }
 
 #[test]

@@ -46,10 +46,6 @@ impl Unreadable {
         let column = 1 + before.len() - line_start;
         Unreadable::new(format_args!("{self}, at line {line}, column {column}"))
     }
-
-    pub(super) fn at_selector(self, selector: &str) -> Unreadable {
-        Unreadable::new(format_args!("{selector}: {self}"))
-    }
 }
 
 const QUOTED_BYTES_MAX: usize = 40;

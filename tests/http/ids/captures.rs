@@ -150,6 +150,42 @@ fn the_values_of_all_sources_name_resources() {
 }
 
 #[test]
+fn one_url_can_take_a_single_call_or_a_list_of_calls() {
+    let shop = Shop::with(
+        r#"
+      - name: rpc
+        match: { path: /rpc }
+        captures: { id: { json: ["$.params.id", "$[*].params.id"], type: int } }
+        resource: "order/{id}"
+        token: { header: Fencing-Token }
+"#,
+    );
+    let call = |id: u8| format!(r#"{{"id":1,"method":"pay","params":{{"id":{id}}}}}"#);
+    shop.raises(post("/rpc", JSON, call(7)), &["order/7"]);
+    shop.raises(
+        post("/rpc", JSON, format!("[{},{}]", call(8), call(9))),
+        &["order/8", "order/9"],
+    );
+    // PHP would go through this object as through a list.
+    let keyed = format!(r#"{{"params":{{"id":7}},"a":{}}}"#, call(8));
+    shop.refuses(post("/rpc", JSON, keyed), "bad-request", "expects a list");
+}
+
+#[test]
+fn the_body_of_a_claim_is_never_taken_for_a_request() {
+    let (store, gate) = start_with(Setup::rules(SHOP));
+    let inner = put("/orders/8", 1).bytes();
+    let mut client = Conn::open(gate.port);
+    client.send(format!(
+        "HEAD /orders/7 HTTP/1.1\r\nHost: a\r\nFencegate-Claim: PUT\r\nFencing-Token: 1\r\nContent-Length: {}\r\n\r\n",
+        inner.len()
+    ));
+    assert_eq!(client.reply_to_head().status, 204);
+    let _may_be_closed = client.try_send(inner);
+    assert!(client.try_reply(false).is_err() && store.journal().is_empty());
+}
+
+#[test]
 fn two_captures_in_one_list_pair_and_others_combine() {
     let rule = |shop: &str| {
         format!(
@@ -243,4 +279,9 @@ fn explain_says_where_it_has_found_each_id() {
         let said = gate.explain(&[words, &["--token", "34"]].concat());
         assert!(lines.iter().all(|line| said.contains(line)), "{said}");
     }
+    let question = r#"{"listener":"store","words":["POST","/soap"],"body":"<OrderId>07</OrderId>"}"#;
+    let head = "POST /api/v1/explain HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json";
+    let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{question}", question.len());
+    let findings = Conn::open(gate.admin).send(request).reply().json().to_string();
+    assert!(findings.contains("7, from xml //OrderId"), "{findings}");
 }

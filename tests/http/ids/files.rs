@@ -28,8 +28,8 @@ fn a_mistake_is_refused_with_its_cure() {
             capture("id: { type: int }"),
             "add json, xml, form, query or header",
         ),
-        ("", capture("id: { json: id }"), "$.id"),
-        ("", capture("id: { jsn: $.id }"), "json"),
+        ("", capture("id: { json: id }"), "begins with $"),
+        ("", capture("id: { jsn: $.id, form: id }"), "json"),
         ("", capture("id: $.id"), "must be a"),
         ("", capture("id: { json: $.id, type: number }"), "uuid"),
         (
@@ -75,7 +75,7 @@ fn a_mistake_is_refused_with_its_cure() {
     ] {
         let said = said(listener, &rule);
         assert!(
-            said.contains(wanted) && !said.starts_with("warning"),
+            said.contains(wanted) && !said.starts_with("warning") && said.lines().count() == 1,
             "{rule}: {said}"
         );
     }

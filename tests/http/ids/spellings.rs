@@ -44,6 +44,7 @@ fn an_allowed_override_is_fenced_under_both_methods() {
         "method-override",
         "name one method",
     );
+    shop.refuses(over("POST", "/a", "trace"), "method-override", "TRACE");
     for (method, other) in [("GET", "PATCH"), ("POST", "GET")] {
         shop.gate.send(over(method, "/a", other)).is(428, "missing-token");
     }

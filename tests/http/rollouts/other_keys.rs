@@ -194,7 +194,7 @@ fn active_gates_compare_types_and_captures() {
         .send(put("/o", 33).body(r#"{"id":"007"}"#))
         .is(412, "stale-token");
     for other in [rule.replace(", type: int", ""), rule.replace("$.id", "$.order")] {
-        wait_for_standby(&stage.start("all", &other), &[&name(&first)]);
+        wait_for_standby(&stage.start("all", &other), &["has other rules"]);
     }
     let locks = "locks: [{ name: o, lock: 'o/{id}', resource: 'o/{id}', required: true }]";
     let laxer = stage

@@ -4,6 +4,7 @@ use super::body_condition::BodyCondition;
 use super::capture::NamedCapture;
 use super::request::Asked;
 use super::{Rule, RuleSet};
+use crate::decide::rules::ListOptions;
 use crate::wire::body::Format;
 
 /// They are kept in the rule's [`super::Pattern`], because other crates build a rule field by field.
@@ -14,18 +15,6 @@ pub(crate) struct AddedTerms {
     conditions: Box<[BodyCondition]>,
     /// The formats in which the conditions and the captures read a body.
     formats: Box<[Format]>,
-}
-
-/// The keys of a listener that the released [`RuleSet`] has no field for, and what follows from all of its rules.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ListOptions {
-    /// `encoded_slashes: keep`.
-    pub(crate) keeps_slashes: bool,
-    /// `method_override: allow`.
-    pub(crate) allows_override: bool,
-    pub(super) reads_bodies: bool,
-    pub(super) reads_forms: bool,
-    pub(super) has_own_methods: bool,
 }
 
 impl AddedTerms {

@@ -1,10 +1,10 @@
 //! The conditions `json`, `xml` and `form` of a rule's `match`.
 
 use super::condition::ValuePattern;
-use super::content::{InvalidValue, source_name};
-use super::id_type::IdType;
 use super::query::TextMatch;
 use super::request::Asked;
+use super::select::{InvalidValue, source_name};
+use crate::decide::rules::IdType;
 use crate::wire::body::{Selector, Value};
 
 /// Holds if the selector finds at least one value, and all of them fit the pattern.

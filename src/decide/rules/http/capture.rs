@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
-use super::content::{Content, InvalidValue, shown, source_name};
-use super::id_type::IdType;
+use super::content::Content;
+use super::field_value::{check_value, header_value};
 use super::request::Asked;
-use super::template::{check_value, header_value};
+use super::select::{InvalidValue, shown, source_name};
 use crate::base::field::same_variable;
+use crate::decide::rules::IdType;
 use crate::wire::body::{Format, Selector, Value};
 
 /// One entry of `captures`.

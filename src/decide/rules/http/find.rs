@@ -3,16 +3,23 @@
 
 use std::ptr;
 
-use super::content::InvalidValue;
 use super::fit::Fit;
 use super::path::Segments;
 use super::pattern::Capture;
 use super::request::{Asked, Tried};
+use super::select::InvalidValue;
 use super::{Rule, RuleSet, demands};
 use crate::base::Reason;
 use crate::decide::rules::index::Field;
 use crate::decide::rules::verdict::{Fault, Objection, Worded};
 use crate::decide::rules::{AnyRule, Mode};
+
+/// The rule that the verdict on a request belongs to, and whether the request is a write.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Taken<'r> {
+    pub(crate) rule: Option<&'r Rule>,
+    pub(crate) write: bool,
+}
 
 /// The rules that would refuse a request, unless a later rule takes it.
 #[derive(Default)]

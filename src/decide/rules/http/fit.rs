@@ -2,10 +2,11 @@
 
 use super::Rule;
 use super::body_condition::{BodyCondition, Fitting};
-use super::content::{Content, InvalidValue, check_readable};
+use super::content::Content;
 use super::path::Segments;
 use super::pattern::Capture;
 use super::request::{Asked, Tried};
+use super::select::{InvalidValue, check_readable};
 use crate::decide::rules::AnyRule;
 
 /// How a rule and a request fit together.

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use smallvec::SmallVec;
 
 use super::capture::NamedCapture;
-use super::content::InvalidValue;
 use super::request::Asked;
+use super::select::InvalidValue;
 use crate::decide::rules::verdict::{RESOURCES_MAX, TOO_MANY_RESOURCES};
 
 /// The ids that one request has for the named captures of one template.

@@ -7,6 +7,7 @@ use httparse::Header;
 
 use super::claims::deny;
 use super::content::Content;
+use super::find::Taken;
 use super::overrides::refuse_header;
 use super::path::{self, Tail};
 use super::query::Plus;
@@ -59,13 +60,6 @@ impl Denial<'_> {
     pub fn binds(&self) -> bool {
         self.binds
     }
-}
-
-/// The rule that the verdict on a request belongs to, and whether the request is a write.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Taken<'r> {
-    pub(crate) rule: Option<&'r Rule>,
-    pub(crate) write: bool,
 }
 
 impl RuleSet {

@@ -4,11 +4,12 @@
 use std::sync::LazyLock;
 
 use super::claims::deny;
-use super::content::{Content, InvalidValue};
+use super::content::Content;
+use super::find::Taken;
 use super::fit::OVER_LIMIT;
-use super::judge::Taken;
 use super::path::Segments;
 use super::request::{Asked, Request, Tried};
+use super::select::InvalidValue;
 use super::special_fields::SpecialFields;
 use super::{Rule, RuleSet, is_field_name};
 use crate::base::Reason;
@@ -126,7 +127,7 @@ fn read_methods(asked: &Asked<'_>, form_rule: Option<&Rule>) -> Result<Vec<Strin
         if method.is_empty() || method == asked.request.method || methods.contains(&method) {
             continue;
         }
-        if !is_field_name(&method) || methods.len() == METHODS_MAX {
+        if !is_field_name(&method) || NEVER_FORWARDED.contains(&&*method) || methods.len() == METHODS_MAX {
             return Err(unclear().into());
         }
         methods.push(method);
@@ -148,9 +149,10 @@ static FIELD: LazyLock<Selector> =
     LazyLock::new(|| Selector::parse(Format::Form, "_method").expect("it is the name of a field"));
 
 const METHODS_MAX: usize = 4;
+/// They would open a tunnel, or show the gate's own credentials.
+const NEVER_FORWARDED: [&str; 3] = ["CONNECT", "TRACE", "TRACK"];
 const IN_HEADER: &str = "a header field asks the store for another method; with method_override: allow at the listener, \
     the request is fenced under both methods";
 const IN_FIELD: &str = "the field _method asks the store for another method; with method_override: allow at the listener, \
     the request is fenced under both methods";
-const NO_METHOD: &str =
-    "the request asks the store for another method, and the gate can't tell for which; name one method";
+const NO_METHOD: &str = "the request asks the store for another method, and must name one method, which is none of CONNECT, TRACE and TRACK";

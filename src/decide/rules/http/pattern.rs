@@ -7,11 +7,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use super::added::AddedTerms;
-use super::id_type::IdType;
 use super::mixed::Mixed;
 use super::path::{Segments, Tail};
 use super::request::Tried;
 use super::segment::{Segment, same};
+use crate::decide::rules::IdType;
 use crate::decide::rules::foreign::{Foreign, Syntax};
 use crate::decide::rules::index::Sketch;
 

@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 use std::slice;
 
-use super::id_type::IdType;
 use super::mixed::Mixed;
+use crate::decide::rules::IdType;
 use crate::decide::rules::fold::{folded, folds_to_same};
 use crate::decide::rules::pieces::{no_border, quoted};
 

@@ -2,11 +2,11 @@
 
 use std::borrow::Cow;
 
-use super::content::{InvalidValue, shown};
-use super::id_type::IdType;
 use super::path::Segments;
 use super::pattern::{Capture, Pattern};
 use super::segment::Segment;
+use super::select::{InvalidValue, shown};
+use crate::decide::rules::IdType;
 
 impl Pattern {
     #[inline]

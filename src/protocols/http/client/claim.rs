@@ -121,7 +121,8 @@ impl<S: ClientSide> Client<'_, S> {
     }
 
     async fn answer_with(&mut self, mut fields: Vec<(&'static str, String)>, facts: Facts) -> Next {
-        self.side.forget_head();
+        // A body that no rule has read may still be coming.
+        let whole = self.side.skip(&facts, self.gate).then_some(facts);
         fields.extend(
             facts
                 .fencing
@@ -132,7 +133,7 @@ impl<S: ClientSide> Client<'_, S> {
             fields,
             body: Vec::new(),
         };
-        self.say(reply, Some(facts)).await
+        self.say(reply, whole).await
     }
 }
 

@@ -120,7 +120,8 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     fn note_in(&self, space: &mut Workspace) {
         space.line.note(self.head.method, self.path);
         space.line.note_statement(self.head);
-        if self.facts.write || self.gate.settings.site().is_some() {
+        let may_write = self.facts.write || self.gate.listener.added.allows_override;
+        if may_write || self.gate.settings.site().is_some() {
             space.origin.note(self.head, self.peer.secure);
         }
         space.path.clear();
@@ -247,7 +248,9 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
         let login = match LoggedIn::check(self.gate, self.head, &mut space.login) {
             Ok(login) => login,
             // A question changes nothing.
-            Err(LoginFailure::Flawed(Flaw::Missing)) if self.is_question => return Ok(None),
+            Err(LoginFailure::Flawed(Flaw::Missing)) if self.is_question && self.facts.framing.is_empty() => {
+                return Ok(None);
+            }
             Err(failure) => return Err(Unplanned::Stranger(failure, self.facts)),
         };
         space.line.stated.set_login(&login.client.name);

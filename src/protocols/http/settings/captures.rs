@@ -76,6 +76,8 @@ impl Kind for Captures {
 
     fn read(reader: &mut Reader, item: &Item<'_>) -> Option<Self::Value> {
         let named = Pairs::<CaptureName, CaptureKeys>::read(reader, item)?;
+        // Without one of its captures, the rule's resource would look wrong too.
+        (named.len() == item.entry_count()).then_some(())?;
         let captures = named.into_iter().map(|(name, capture)| Placed {
             at: name.at,
             value: NamedCapture {

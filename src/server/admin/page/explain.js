@@ -58,11 +58,12 @@ function trace(refusal, listener) {
 }
 
 function questionForm({ name, protocol }, asked, result) {
-  const submit = ({ words = "", headers = "", resource, token, from }) =>
+  const submit = ({ words = "", headers = "", body, resource, token, from }) =>
     ask({
       listener: name,
       words: words.split(" ").filter(Boolean),
       headers: headers.split(/\r?\n/).filter(Boolean),
+      body: body || null,
       resource: resource || null,
       token: token || null,
       from: from || null,
@@ -73,6 +74,7 @@ function questionForm({ name, protocol }, asked, result) {
   return form({}, submit,
     protocol !== "tcp" && field("Request", input("words", asked.words?.join(" "), EXAMPLES[protocol])),
     protocol === "http" ? field("Headers, one on each line", headers) : field("Token", input("token", asked.token)),
+    protocol === "http" && field("Body, if a rule reads it", el("textarea", { name: "body", rows: 2 })),
     !["http", "redis"].includes(protocol) && field("Resource, if the client names it", input("resource", asked.resource)),
     field("Client's address", input("from", asked.from, "127.0.0.1")),
     el("p", {}, el("button", { class: "primary" }, "Ask the rules")));
