@@ -35,8 +35,7 @@ impl RuleSet {
         special: &SpecialFields<'_>,
         scratch: &mut Scratch,
     ) -> Result<Taken<'r>, Objection> {
-        let methods = self.other_methods(taken.rule, asked, scratch);
-        for method in methods.map_err(|worded| scratch.claims.note_words(*worded))? {
+        for method in self.other_methods(taken.rule, asked, scratch) {
             let request = Request {
                 method: &method,
                 ..asked.request
@@ -51,33 +50,23 @@ impl RuleSet {
         Ok(taken)
     }
 
-    fn other_methods(
-        &self,
-        found: Option<&Rule>,
-        asked: &Asked<'_>,
-        scratch: &mut Scratch,
-    ) -> Result<Vec<String>, Box<Worded>> {
+    /// Objects to them unless the listener allows them. They are judged anyway, because the objection may come from a rule
+    /// that only observes.
+    fn other_methods(&self, found: Option<&Rule>, asked: &Asked<'_>, scratch: &mut Scratch) -> Vec<String> {
         let is_allowed = self.former.http.allows_override;
         let form_rule = self.rule_with_form(found, asked, &scratch.segments);
-        let reader = form_rule.or(found.filter(|rule| rule.spares(asked)));
-        if reader.is_none() && !is_allowed {
-            return Ok(Vec::new());
+        let minding = form_rule.or(found.filter(|rule| rule.spares(asked)));
+        if minding.is_none() && !is_allowed {
+            return Vec::new();
         }
-        let methods = read_methods(asked, form_rule);
-        let is_refused = !is_allowed && !matches!(methods.as_deref(), Ok([]));
-        let objection = match methods {
-            Err(worded) if worded.objection.fault == Fault::NeedsBody => return Err(worded),
-            Err(worded) if is_allowed || form_rule.is_some() => worded,
-            Ok(methods) if !is_refused => return Ok(methods),
-            // Where only the observing rule minds the field, the rules that enforce judge each method.
-            Ok(methods) if reader.is_some_and(|rule| rule.mode == Mode::Observe) => {
-                scratch.claims.object(refuse_field(reader));
-                return Ok(methods);
-            }
-            Ok(_) | Err(_) => refuse_field(reader).into(),
-        };
-        scratch.claims.object_in_words(*objection);
-        Ok(Vec::new())
+        let methods = read_methods(asked, form_rule).unwrap_or_else(|worded| {
+            scratch.claims.object_in_words(*worded);
+            Vec::new()
+        });
+        if !is_allowed && !methods.is_empty() {
+            scratch.claims.object(refuse_field(IN_FIELD, minding));
+        }
+        methods
     }
 
     /// A rule that reads forms, and fits the head. For a POST its methods don't count, because `_method` may name one.
@@ -108,12 +97,7 @@ fn read_methods(asked: &Asked<'_>, form_rule: Option<&Rule>) -> Result<Vec<Strin
         (Some(_), Content::Whole(_)) => asked.select(&FIELD, FIELD.as_str()),
         (Some(_), Content::Keys(_) | Content::InQuery) | (None, _) => asked.select_in_query(&FIELD, true),
     };
-    let unclear = || {
-        Objection::new(
-            Fault::Invalid(Reason::MethodOverride, NO_METHOD),
-            form_rule.map(|rule| &rule.terms),
-        )
-    };
+    let unclear = || refuse_field(NO_METHOD, form_rule);
     let fields = asked.request.fields.iter();
     let in_head = fields
         .filter(|field| overridden_by(field.name) == Some(Override::Method))
@@ -135,8 +119,8 @@ fn read_methods(asked: &Asked<'_>, form_rule: Option<&Rule>) -> Result<Vec<Strin
     Ok(methods)
 }
 
-fn refuse_field(rule: Option<&Rule>) -> Objection {
-    let fault = Fault::Invalid(Reason::MethodOverride, IN_FIELD);
+fn refuse_field(detail: &'static str, rule: Option<&Rule>) -> Objection {
+    let fault = Fault::Invalid(Reason::MethodOverride, detail);
     Objection::new(fault, rule.map(|rule| &rule.terms))
 }
 

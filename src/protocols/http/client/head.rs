@@ -3,15 +3,13 @@
 
 #![expect(clippy::result_large_err, reason = "the callers take it apart at once")]
 
-use super::body::{AwaitedBody, Limit, payload};
-use super::refusal::{RefusedRequest, Unplanned, by_rules};
+use super::body::AwaitedBody;
+use super::refusal::{RefusedRequest, Unplanned};
 use super::{Client, Peer, Plan, Workspace, claim, warn};
 use crate::base::{Buf, Reason};
 use crate::config::EXCLUDED_CLIENT;
-use crate::decide::rules::verdict::Verdict;
-use crate::decide::rules::{Content, Judged, Request, Rule, Scratch};
-use crate::gate::admission::Refusal;
-use crate::gate::{LoginFailure, ONLY_READS, OUTDATED};
+use crate::decide::rules::{Content, Request, Rule};
+use crate::gate::LoginFailure;
 use crate::protocols::http::answer::Answer;
 use crate::protocols::http::body_end::BodyEnd;
 use crate::protocols::http::credentials::SignedChunks;
@@ -23,7 +21,6 @@ use crate::protocols::http::side::ClientSide;
 use crate::protocols::http::site::name_store_in;
 use crate::protocols::http::{Errors, Gate};
 use crate::wire::body::Body;
-use crate::wire::delete_objects;
 use crate::wire::http1::{Forwarded, HeaderStorage, RequestHead, parse_request, write_request_head};
 use crate::wire::login::Flaw;
 
@@ -46,57 +43,31 @@ impl<'a, S: ClientSide> Client<'a, S> {
             .map_err(|answer| Unplanned::refused(answer, plan.facts, plan.rule))?;
         Ok(plan)
     }
-
-    /// Judges a request again whose body is in the outbox, or has stopped at a limit.
-    pub(super) fn judge_again(
-        &mut self,
-        plan: &mut Plan<'a>,
-        awaited: &AwaitedBody<'a>,
-        limit: Option<Limit>,
-    ) -> Result<(), RefusedRequest<'a>> {
-        let mut storage = HeaderStorage::new();
-        let head = parse_request(&awaited.head, &mut storage)
-            .map_err(|error| RefusedRequest::unread(error.into()))?;
-        let incoming = Incoming::new(self.gate, self.peer, &head, awaited.head.len());
-        let Workspace { outbox, scratch, .. } = &mut *self.space;
-        let login = awaited.login.as_ref();
-        let judged = match limit {
-            Some(limit) => incoming.judge_over_limit(limit, login, scratch),
-            None => incoming.judge_body(
-                &payload(&outbox.filled()[awaited.body_at..], head.framing),
-                login,
-                scratch,
-            ),
-        }?;
-        let chunks = plan.chunks.take();
-        *plan = Plan { chunks, ..judged };
-        if plan.facts.write {
-            plan.facts.body_end = BodyEnd::of(&head);
-        }
-        // The gate has asked for the body already.
-        plan.facts.expect_continue &= self.side.first_byte().is_none();
-        Ok(())
-    }
 }
 
 /// A request whose head is parsed, but not judged yet. The head's bytes live for `'h`.
-struct Incoming<'a, 'r, 'h> {
-    gate: &'a Gate,
+pub(super) struct Incoming<'a, 'r, 'h> {
+    pub(super) gate: &'a Gate,
     peer: &'h Peer,
-    head: &'r RequestHead<'h, 'h>,
+    pub(super) head: &'r RequestHead<'h, 'h>,
     /// What the rules read. For a claim, it has the method that the claim names.
-    request: Request<'h>,
+    pub(super) request: Request<'h>,
     /// The target without its query, which can hold a token or a signature.
     path: &'h str,
-    facts: Facts,
+    pub(super) facts: Facts,
     /// Why the request's `Fencegate-Claim` is malformed.
     bad_claim: Option<&'static str>,
-    is_question: bool,
+    pub(super) is_question: bool,
 }
 
 impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     #[inline]
-    fn new(gate: &'a Gate, peer: &'h Peer, head: &'r RequestHead<'h, 'h>, head_len: usize) -> Self {
+    pub(super) fn new(
+        gate: &'a Gate,
+        peer: &'h Peer,
+        head: &'r RequestHead<'h, 'h>,
+        head_len: usize,
+    ) -> Self {
         let claim = claim::method(head, &gate.settings.rules);
         let claimed_method = claim.unwrap_or_default();
         let request = Request {
@@ -137,20 +108,8 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
         warn::of_s3(self.gate, &self.request, self.path);
         self.check_sender().map_err(|answer| self.refuse(answer, None))?;
 
-        let bytes_max = self.gate.listener.added.max_body_bytes;
         let mut body = None;
-        let content = if !self.gate.settings.rules.reads_bodies() {
-            Content::Unread
-        } else if self.facts.claims && self.facts.framing.is_empty() {
-            Content::InQuery
-        } else {
-            let bytes = side
-                .body_at_hand(self.facts.framing)
-                .filter(|bytes| bytes.len() <= bytes_max);
-            bytes.map_or(Content::Unread, |bytes| {
-                Content::Whole(body.insert(Body::new(bytes, self.head.fields, bytes_max)))
-            })
-        };
+        let content = self.content(side, &mut body);
         let judged = self
             .gate
             .settings
@@ -182,48 +141,21 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
         Ok(plan)
     }
 
-    fn judge_body(
-        &self,
-        bytes: &[u8],
-        login: Option<&LoggedIn<'_>>,
-        scratch: &mut Scratch,
-    ) -> Result<Plan<'a>, RefusedRequest<'a>> {
-        let settings = &self.gate.settings;
-        if settings.keys.s3.is_none() {
-            let body = Body::new(bytes, self.head.fields, self.gate.listener.added.max_body_bytes);
-            let content = Content::Whole(&body);
-            return self.judge(
-                &settings.extract(&self.request, content, scratch),
-                content,
-                login,
-                scratch,
-            );
+    /// What the rules can see of the body at once. A body that has come with its head gets its place in `room`.
+    #[inline]
+    fn content<'b, 'c>(&'b self, side: &'b impl ClientSide, room: &'c mut Option<Body<'b>>) -> Content<'c> {
+        if !self.gate.settings.rules.reads_bodies() {
+            return Content::Unread;
         }
-        let keys = delete_objects::keys(bytes);
-        let keys = keys.map_err(|error| self.refuse(Answer::new(Reason::BadRequest, error.0), None))?;
-        let content = Content::Keys(&keys);
-        self.judge(
-            &settings.extract(&self.request, content, scratch),
-            content,
-            login,
-            scratch,
-        )
-    }
-
-    /// Only a rule that observes lets such a request pass.
-    fn judge_over_limit(
-        &self,
-        limit: Limit,
-        login: Option<&LoggedIn<'_>>,
-        scratch: &mut Scratch,
-    ) -> Result<Plan<'a>, RefusedRequest<'a>> {
-        let judged = self
-            .gate
-            .settings
-            .extract(&self.request, Content::OverLimit, scratch);
-        match judged.needs_keys || matches!(scratch.claims.verdict(), Verdict::Refuse(_)) {
-            true => Err(self.refuse(limit.answer(self.gate), judged.rule)),
-            false => self.judge(&judged, Content::OverLimit, login, scratch),
+        if self.facts.claims && self.facts.framing.is_empty() {
+            return Content::InQuery;
+        }
+        let bytes_max = self.gate.listener.added.max_body_bytes;
+        match side.body_at_hand(self.facts.framing) {
+            Some(bytes) if bytes.len() <= bytes_max => {
+                Content::Whole(room.insert(Body::new(bytes, self.head.fields, bytes_max)))
+            }
+            Some(_) | None => Content::Unread,
         }
     }
 
@@ -265,92 +197,6 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
             }
             Some(_) | None => Ok(()),
         }
-    }
-
-    /// Acts on the verdict of the claims in the scratch. A question gets a report in place of a refusal. If a rule needs
-    /// the body, the plan is only a first one.
-    #[inline]
-    fn judge(
-        &self,
-        judged: &Judged<'a, '_>,
-        content: Content<'_>,
-        login: Option<&LoggedIn<'_>>,
-        scratch: &mut Scratch,
-    ) -> Result<Plan<'a>, RefusedRequest<'a>> {
-        let mut plan = Plan {
-            facts: self.facts,
-            rule: judged.rule,
-            raised: false,
-            uncompared: None,
-            awaited: None,
-            chunks: None,
-            report: None,
-        };
-        if scratch.claims.needs_body() && matches!(content, Content::Unread) {
-            return Ok(plan);
-        }
-        plan.facts.set_write(judged.write, self.request.method);
-        let facts = plan.facts;
-        let refuse = |answer, rule| RefusedRequest {
-            answer,
-            facts: Some(facts),
-            rule,
-        };
-        self.check_access(&facts, login)
-            .map_err(|answer| refuse(answer, None))?;
-        if self.is_question {
-            plan.report = Some(claim::report(
-                self.gate,
-                (&self.request, content),
-                scratch,
-                login.is_some(),
-            ));
-        }
-        if login.is_some_and(|login| !login.may_raise(&scratch.claims)) {
-            scratch.claims.forget_tokens();
-        }
-        if !self.is_question
-            && let Some(refusal) = by_rules(self.gate, scratch, judged.rule)
-        {
-            return Err(refuse(self.explain(refusal, judged, content), judged.rule));
-        }
-        plan.uncompared = warn::uncompared(self.gate, &self.request, content, scratch);
-        Ok(plan)
-    }
-
-    /// Whether this client may send such a request now. A reload may have made a write of what these rules take for a read.
-    #[inline]
-    fn check_access(&self, facts: &Facts, login: Option<&LoggedIn<'_>>) -> Result<(), Answer> {
-        if (facts.write || self.facts.write) && self.gate.sessions.is_outdated_for(self.request.from.ip) {
-            return Err(Answer::new(Reason::Draining, OUTDATED));
-        }
-        match login {
-            Some(login) if !self.is_question && !login.allows(facts) => {
-                Err(Answer::new(Reason::NotAllowed, ONLY_READS))
-            }
-            Some(_) | None => Ok(()),
-        }
-    }
-
-    /// Adds what only the gate knows to a refusal of the rules.
-    #[cold]
-    fn explain(&self, mut refusal: Refusal, judged: &Judged<'_, '_>, content: Content<'_>) -> Answer {
-        match content {
-            Content::Whole(body) if body.is_too_large() && refusal.reason == Reason::BadRequest => {
-                return Limit::Size.answer(self.gate);
-            }
-            Content::Keys(keys) if let Some(index) = judged.key.filter(|_| refusal.resource.is_none()) => {
-                refusal.detail += &format!("; the first key that is refused is {:?}", keys[index]);
-            }
-            _ => {}
-        }
-        if self.facts.claims
-            && judged.rule.is_none()
-            && let Some(near) = self.gate.settings.rules.nearest(&self.request, content)
-        {
-            refusal.detail += &format!("; {near}");
-        }
-        refusal.into()
     }
 
     /// Begins the outbox with the head for the backend.
@@ -395,7 +241,7 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
         credentials.current().check(outbox, bucket)
     }
 
-    fn refuse(&self, answer: Answer, rule: Option<&'a Rule>) -> RefusedRequest<'a> {
+    pub(super) fn refuse(&self, answer: Answer, rule: Option<&'a Rule>) -> RefusedRequest<'a> {
         RefusedRequest {
             answer,
             facts: Some(self.facts),

@@ -3,7 +3,7 @@
 //!
 //! [`Client::handle`] has the steps. Each request takes three of them:
 //!
-//! 1. `head.rs` reads the head, checks the login and asks the rules. The result is a `Plan`.
+//! 1. `head.rs` reads the head, checks the login and asks the rules. `judge.rs` makes a `Plan` of their verdict.
 //! 2. `admit.rs` compares the tokens. The result is a flight.
 //! 3. `forward.rs` sends the request to the backend, and its answer to the client.
 //!
@@ -19,6 +19,7 @@ mod claim;
 mod cut;
 mod forward;
 mod head;
+mod judge;
 mod refusal;
 mod warn;
 
