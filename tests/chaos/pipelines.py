@@ -46,8 +46,7 @@ class Pipelines:
     async def work(self) -> None:
         while True:
             await asyncio.sleep(self.random.uniform(0, REST_MAX))
-            # An unread pipeline hangs at a gate of an earlier release.
-            gates = [gate.host for gate in self.world.gates if not gate.is_old]
+            gates = [gate.host for gate in self.world.gates]
             holder = self.journal.grant(self.store, (self.store.piped,))
             with closing(LINES[self.store.name](self.journal, holder, self.random.choice(gates))) as line:
                 if await _get_in(line, gates, reads=False):
