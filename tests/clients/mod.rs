@@ -6,6 +6,7 @@ mod clusters;
 mod dav;
 mod dav_race;
 mod documentation;
+mod frameworks;
 mod held;
 mod lake;
 mod lock_down;
