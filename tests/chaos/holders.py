@@ -10,7 +10,7 @@ from journal import Holder, Journal, Line
 from network import Host
 from records import Outcome
 from setting import DRAIN_TIMEOUT, PATIENCE, WRITTEN_OFF
-from stores.store import SHARED, Store
+from stores.store import SHARED, Resources, Store
 
 # A line that stays at its gate still waits for its answer when a frozen gate wakes up.
 TIMEOUT = 2 * WRITTEN_OFF
@@ -35,7 +35,7 @@ class Holders:
         async with self._lines:
             self._lines.create_task(self._pass_on(SHARED, self.stores))
             for store in self.stores:
-                for resource in (*store.busy, store.rare):
+                for resource in (*store.busy, store.rare, *store.batched):
                     self._lines.create_task(self._pass_on(resource, [store]))
                 # The last holder of the calm period keeps its lock.
                 holder = self.journal.locks[store.steady].newest
@@ -47,8 +47,7 @@ class Holders:
         random = Random(f"{self.seed} {resource}")
         while True:
             store = random.choice(stores)
-            takes_two = random.random() < 0.2 and resource in store.busy and store.busy in store.claims
-            holder = self.journal.grant(store, store.busy if takes_two else (resource,))
+            holder = self.journal.grant(store, _locks_with(resource, store, random))
             gates = [gate for gate in random.sample(self.gates, len(self.gates)) if gate in self.balancer.offered()]
             for index, gate in enumerate(gates[: random.randint(1, len(self.gates))]):
                 self._lines.create_task(self._hold(holder, gate, index == 0, Random(random.random())))
@@ -95,3 +94,12 @@ class Holders:
             while True:
                 await line.send(SHORT_TIMEOUT)
                 await asyncio.sleep(0.4)
+
+
+def _locks_with(resource: str, store: Store, random: Random) -> Resources:
+    """The resources of the next holder of this one."""
+    chance = random.random()
+    if resource in store.batched and chance < 0.4:
+        batch = [resource, *random.sample([other for other in store.batched if other != resource], random.randint(1, 2))]
+        return tuple(random.sample(batch, len(batch)))
+    return store.busy if chance < 0.2 and resource in store.busy and store.busy in store.claims else (resource,)

@@ -72,7 +72,7 @@ class Journal:
         return any(self.locks[resource].served >= holder.token for resource in holder.resources)
 
     def is_deserted(self, resource: str) -> bool:
-        """Whether its newest holder has lost the other of its two locks. That holder may never be served."""
+        """Whether its newest holder has lost another of its locks. That holder may never be served."""
         holder = self.locks[resource].newest
         return holder is not None and any(self.locks[other].newest is not holder for other in holder.resources)
 

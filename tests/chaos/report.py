@@ -64,6 +64,7 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
         ("logins of gates at etcd", sum(member.logins() for member in world.etcd.members), world.etcd.has_logins),
         (f"acknowledged writes through a gate of {OLD_VERSION}", old, all_serve and bool(world.old)),
         *((f"the same through this build with version: {version}", versions[version], all_serve) for version in (1, 2)),
+        *(row for store in world.stores if store.batched for row in _batches(writes, store.batched, all_serve)),
         *(row for store in world.stores if store.has_pipelines for row in _pipelines(journal, store.name)),
     ]
 
@@ -118,6 +119,11 @@ def keep_logs(folder: Path, seed: int) -> None:
 
 def _fenced_writes(journal: Journal) -> list[Request]:
     return [request for request in journal.requests.values() if request.is_write and request.work is Work.FENCED]
+
+
+def _batches(writes: list[Request], orders: tuple[str, ...], is_needed: bool) -> list[tuple[str, int, bool]]:
+    outcomes = Counter(write.outcome for write in writes if len(write.resources) > 1 and write.resources[0] in orders)
+    return [(f"batches with their ids in the body, {own.value}", outcomes[own], is_needed) for own in (Outcome.DONE, Outcome.STALE)]
 
 
 def _pipelines(journal: Journal, store: str) -> list[tuple[str, int, bool]]:

@@ -20,9 +20,14 @@ from stores.store import (
     StoreError,
     fences,
     label,
+    unlabel,
     whole_lines,
 )
 
+# An order's resource is this and its id.
+ORDER = "http_order_"
+# The rest of such a file's name tells the checker which orders it stands for. The gate takes them only from the body.
+BATCH = "batch-"
 ACCESS_LOG = LOGS / "http-order.log"
 FOLDER = DATA / "nginx"
 CONFIG = f"""
@@ -43,8 +48,10 @@ http {{
 
 class HttpClient(Client):
     async def write(self, number: int, pause: float) -> None:
-        first, rest = b"The first half. ", b"#%d#" % number
-        head = self._head("PUT", label(self.resources), number, len(first + rest))
+        file, first, rest = label(self.resources), b"The first half. ", b"#%d#" % number
+        if self.resources[0].startswith(ORDER) and (len(self.resources) > 1 or number % 2):
+            file, (first, rest) = BATCH + file, _batch(self.resources, number)
+        head = self._head("PUT", file, number, len(first + rest))
         if pause:
             self.send(head + first)
             await self.rest(pause)
@@ -75,11 +82,21 @@ class HttpClient(Client):
             raise (StoreError if "nginx" in fields.get("server", "") else Failure)(status)
 
 
+def _batch(orders: Resources, number: int) -> tuple[bytes, bytes]:
+    """The two halves of a body in JSON. The spelling of the ids changes, and a pause comes before the last one."""
+    ids = [int(order.removeprefix(ORDER)) for order in orders]
+    spelled = [(own, str(own), f"{own:03}", float(own))[(number // 2 + own) % 4] for own in ids]
+    body = json.dumps({"orders": [{"id": own} for own in spelled], "write": f"#{number}#"}).encode()
+    middle = body.rindex(b"{")
+    return body[:middle], body[middle:]
+
+
 class Http(Store):
     name = "http"
     programs = ("nginx",)
     port = 8080
     scheme = "http"
+    batched = tuple(f"{ORDER}{number}" for number in (1, 2, 3))
 
     async def start_server(self) -> None:
         FOLDER.mkdir()
@@ -102,10 +119,9 @@ class Http(Store):
         # nginx logs a request after its answer. It takes this one only when it has done that for all before it.
         await self.ping()
         order = Order({resource: [] for resource in (*self.resources, *self.data.values())})
-        claims = {f"/{label(claim)}": claim for claim in (*self.claims, *((data,) for data in self.data.values()))}
         for line in whole_lines(ACCESS_LOG):
             at, method, path, status, number = line.rsplit(" ", 4)
-            for resource in claims[path] if status.startswith("2") else ():
+            for resource in unlabel(path[1:].removeprefix(BATCH)) if status.startswith("2") else ():
                 if method == "PUT":
                     order.writes[resource].append(Effect(int(number), float(at)))
                 else:
@@ -117,7 +133,9 @@ class Http(Store):
             {"name": label(claim), "match": {"path": f"/{label(claim)}"}} | fences(claim, {"header": "Fencing-Token"})
             for claim in self.claims
         ]
-        return [self.listener(gate, rules, response_timeout="5s")]
+        batch = {"name": "batch", "match": {"path": f"/{BATCH}{{_file}}"}, "resource": f"{ORDER}{{id}}"}
+        batch |= {"captures": {"id": {"json": "$.orders[*].id", "type": "int"}}, "token": {"header": "Fencing-Token"}}
+        return [self.listener(gate, [*rules, batch], response_timeout="5s")]
 
     def matching(self, data: str, scope: str) -> Json:
         return {"match": {"path": f"/{data}"}, "token": {"header": "Fencing-Token"}}

@@ -84,6 +84,8 @@ class Store(ABC):
     has_pool: ClassVar[bool] = False
     # Whether holders send long pipelines to it. These have a resource of their own.
     has_pipelines: ClassVar[bool] = False
+    # The resources whose ids holders also send in a body, alone or several at once.
+    batched: ClassVar[Resources] = ()
     scopes: ClassVar[tuple[str, ...]] = (SESSION,)
     gives_proof: ClassVar[bool] = False
     # The keys of `upstream` that give a gate its own user.
@@ -103,7 +105,7 @@ class Store(ABC):
         # The resource of long statements, if the store has such.
         self.slow: Resources = ()
         self.piped = f"{self.name}_piped"
-        self.resources = (*self.busy, self.rare, self.steady, SHARED, *([self.piped] if self.has_pipelines else []))
+        self.resources = (*self.busy, self.rare, self.steady, SHARED, *self.batched, *[self.piped] * self.has_pipelines)
         # The file, key or rows of each other kind of work.
         self.data = {work: f"{self.name}_{work.value}" for work in Work if work is not Work.FENCED}
         self.short_lived: list[str] = []
@@ -209,6 +211,10 @@ class Store(ABC):
 
 def label(resources: Resources) -> str:
     return "_and_".join(resources)
+
+
+def unlabel(text: str) -> Resources:
+    return tuple(text.split("_and_"))
 
 
 def fences(resources: Resources, token: Json) -> Json:
