@@ -1,5 +1,5 @@
 //! The configuration of each proxy. No proxy logs requests, and each keeps its connections open. Each HTTP
-//! proxy streams bodies and adds `X-Forwarded-For`.
+//! proxy adds `X-Forwarded-For`, and streams the bodies unless it reads an id in them.
 //!
 //! The hand-written fences do less than fencegate. They keep their marks in memory only, they don't wait for
 //! older writes, and they are only correct with one thread. haproxy's tokens end at 2^32, and Lua's at 2^53.
@@ -13,7 +13,8 @@ use crate::proxy::Setup;
 pub fn fencegate(setup: Setup, port: u16, folder: &Path) -> String {
     let (backend, admin) = (setup.backend, free_port());
     let store = setup.store.unwrap_or(folder).display();
-    let listener = setup.listener.unwrap_or(HTTP_RULES);
+    let rules = if setup.id_in_json { JSON_RULES } else { HTTP_RULES };
+    let listener = setup.listener.unwrap_or(rules);
     let scheme = if listener.contains("protocol:") {
         "tcp"
     } else {
@@ -40,6 +41,14 @@ pub const HTTP_RULES: &str = "    rules:
       - { name: r, match: { path: '/{name}' }, resource: '{name}', token: { header: Fencing-Token } }
 ";
 
+const JSON_RULES: &str = "    rules:
+      - name: r
+        match: { path: /object }
+        captures: { id: { json: '$.id', type: int } }
+        resource: 'order/{id}'
+        token: { header: Fencing-Token }
+";
+
 /// Plain haproxy has its default buffers. `haproxy-splice` is the configuration for large bodies.
 pub fn haproxy(setup: Setup, port: u16, candidate: &Candidate) -> String {
     let Setup { backend, cores, .. } = setup;
@@ -49,7 +58,9 @@ pub fn haproxy(setup: Setup, port: u16, candidate: &Candidate) -> String {
         "mode http\n  option forwardfor\n  http-reuse always",
     );
     let splice = only_if(candidate.name == "haproxy-splice", HAPROXY_SPLICE);
-    let fence = only_if(candidate.fences(), HAPROXY_FENCE);
+    let json = only_if(setup.id_in_json, HAPROXY_JSON);
+    let key = if setup.id_in_json { "var(txn.id)" } else { "path" };
+    let fence = only_if(candidate.fences(), HAPROXY_FENCE).replace("KEY", key);
     let clients = if setup.many_clients { 6000 } else { 1000 };
     format!(
         "global
@@ -63,6 +74,7 @@ listen l
   timeout server 60s
   {http}
   {splice}
+  {json}
   {fence}
   server s 127.0.0.1:{backend}
 "
@@ -75,12 +87,18 @@ const HAPROXY_SPLICE: &str = "
   option splice-request
   option splice-response";
 
+/// `json_query` stops at the first match. fencegate reads the whole body, because the key could come again.
+const HAPROXY_JSON: &str = "
+  option http-buffer-request
+  http-request set-var(txn.id) req.body,json_query('$.id','int')
+  http-request deny deny_status 400 unless { var(txn.id) -m found }";
+
 const HAPROXY_FENCE: &str = "
   stick-table type string len 128 size 1m store gpt0
   http-request allow if METH_GET
   http-request set-var(txn.token) req.hdr_val(fencing-token)
   http-request deny deny_status 400 unless { var(txn.token) -m found }
-  http-request track-sc0 path
+  http-request track-sc0 KEY
   http-request return status 412 if { sc_get_gpt0(0),sub(txn.token) gt 0 }
   http-request sc-set-gpt0(0) var(txn.token)";
 

@@ -25,11 +25,14 @@ const PEERS: &[&str] = &[
     "envoy-fence",
 ];
 
+const JSON_PEERS: &[&str] = &["haproxy", "haproxy-fence"];
+
 /// The name, the connections, and the requests of a turn. The words of the name define the load. An HTTP/2
 /// connection has 16 streams.
-const CASES: [(&str, usize, usize); 8] = [
+const CASES: [(&str, usize, usize); 9] = [
     ("h1-put-1k-c32", 32, 12_000),
     ("h1-put-1k-c128", 128, 12_000),
+    ("h1-put-1k-json", 32, 12_000),
     ("h1-get-1k", 32, 12_000),
     ("h1-tls-put-1k", 32, 12_000),
     ("h1-put-1m", 16, 300),
@@ -42,7 +45,8 @@ pub fn measure(table: &mut Table) {
     for (name, connections, requests) in CASES.into_iter().filter(|case| is_selected(case.0)) {
         let files = files();
         let load = Load::new(name, connections, files.path());
-        let proxies = load.setup.start_all(PEERS);
+        let peers = if load.setup.id_in_json { JSON_PEERS } else { PEERS };
+        let proxies = load.setup.start_all(peers);
         // Envoy needs much longer for a small request. With equal numbers, it would take half of the run.
         let requests = |proxy: &Proxy| match proxy.candidate.product {
             Product::Envoy if !load.setup.large_bodies => requests / 3,
@@ -111,6 +115,7 @@ impl<'a> Load<'a> {
             tls: name.contains("tls").then_some(files),
             http2: name.contains("h2"),
             large_bodies: name.contains("1m"),
+            id_in_json: name.contains("json"),
             ..Setup::http(http1::serve())
         };
         Load {
@@ -137,9 +142,11 @@ impl<'a> Load<'a> {
             "--http1.1"
         };
         let options = format!("-qsSk {version} --noproxy * -m 30 -X PUT -H Fencing-Token:{token}");
-        output(Command::new("curl").args(options.split(' ')).args([
-            "-H",
-            "Content-Length: 0",
+        let body = match self.setup.id_in_json {
+            true => ["--json", r#"{"id":4711}"#],
+            false => ["-H", "Content-Length: 0"],
+        };
+        output(Command::new("curl").args(options.split(' ')).args(body).args([
             "-o",
             "/dev/null",
             "-w",
@@ -164,9 +171,13 @@ impl<'a> Load<'a> {
         // All proxies must use the same cipher.
         command.args(["-T", "60", "--tls13-ciphers=TLS_AES_128_GCM_SHA256"]);
         command.arg(if self.setup.http2 { "-m16" } else { "--h1" });
+        if self.setup.id_in_json {
+            command.args(["-H", "content-type: application/json"]);
+        }
         if self.writes {
+            let body = if self.setup.id_in_json { "order" } else { "body" };
             command.args(["-H", ":method: PUT", "-H", "fencing-token: 34", "-d"]);
-            command.arg(self.files.join("body"));
+            command.arg(self.files.join(body));
         }
         let report = output(command.arg(self.url(proxy)));
         assert!(
@@ -182,10 +193,11 @@ impl<'a> Load<'a> {
     }
 }
 
-/// A folder with a certificate, its key, and the body of a small write.
+/// A folder with a certificate, its key, and the bodies of small writes.
 fn files() -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     fs::write(folder.path().join("body"), [b'x'; KIB]).unwrap();
+    fs::write(folder.path().join("order"), order()).unwrap();
     let options = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 \
                    -subj /CN=localhost -keyout cert.pem.key -out cert.pem";
     output(
@@ -194,4 +206,12 @@ fn files() -> TempDir {
             .current_dir(&folder),
     );
     folder
+}
+
+/// An order of 1 KiB in JSON. Its id stands in the middle, so a reader that stops there has done half of the work.
+fn order() -> String {
+    let line = r#"{"sku":"A-20417","name":"Red cap, size M","count":2,"price":19.9,"gift":false}"#;
+    let lines = [line; 6].join(",");
+    let start = format!(r#"{{"lines":[{lines}],"id":4711,"returns":[{lines}],"note":""#);
+    format!("{start}{}\"}}", "x".repeat(KIB - start.len() - 2))
 }

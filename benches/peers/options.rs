@@ -87,6 +87,10 @@ const COST_PEERS: [&str; 2] = ["haproxy", "pgbouncer"];
 pub fn is_selected(case: &str) -> bool {
     let is_named = words().any(|word| case.contains(&word));
     if has_word("instructions") {
+        // It runs only by name, because a build without `captures` can't take part.
+        if case == "h1-put-1k-json" {
+            return words().any(|word| word.contains("json") && case.contains(&word));
+        }
         return COST.contains(&case) && (is_named || has_word("cost") || words().count() == 1);
     }
     // This case is long, so it only runs by name.

@@ -58,6 +58,8 @@ pub struct Setup<'a> {
     pub tls: Option<&'a Path>,
     pub http2: bool,
     pub large_bodies: bool,
+    /// The resource's id stands in a body of JSON, and each proxy reads it there.
+    pub id_in_json: bool,
     /// Thousands of clients connect. pgbouncer then lends them a server only for a transaction.
     pub many_clients: bool,
     pub cores: usize,
@@ -73,6 +75,7 @@ impl<'a> Setup<'a> {
             tls: None,
             http2: false,
             large_bodies: false,
+            id_in_json: false,
             many_clients: false,
             cores: 1,
             store: None,
