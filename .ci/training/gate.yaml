@@ -17,6 +17,25 @@ listeners:
         resource: "team/{team}"
         token: { header: Fencing-Token }
       - { name: notes, match: { path: "/notes/{id}" }, resource: "note/{id}", token: { header: Fencing-Token } }
+      - name: parcel
+        match: { path: "/parcels/{parcel:int}" }
+        resource: &parcel "parcel/{parcel}"
+        token: { header: Fencing-Token }
+      - name: tours
+        match: { path: "/tours/{_driver}" }
+        captures: { parcel: { json: "$.tour.stops[*].parcel", type: int } }
+        resource: *parcel
+        token: { header: Fencing-Token }
+      - name: scans
+        match: { path: "/scans/{_driver}" }
+        captures: { parcel: { form: parcel, type: int } }
+        resource: *parcel
+        token: { header: Fencing-Token }
+      - name: customs
+        match: { path: "/customs/{_driver}" }
+        captures: { parcel: { xml: "//Parcel/@number", type: int } }
+        resource: *parcel
+        token: { header: Fencing-Token }
 
   - name: files-tls
     bind: "127.0.0.1:${HTTPS}"

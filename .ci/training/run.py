@@ -29,6 +29,7 @@ LOADS: list[tuple[Callable[[Client], None], str, int]] = [
     (web.http2_tls, "HTTPS", 800),
     (web.s3, "S3", 100),
     (web.raises, "HTTP", 200),
+    (web.ids_in_bodies, "HTTP", 400),
     (keys.single, "REDIS", 2000),
     (keys.pipelines, "REDIS", 250),
     (keys.loads, "REDIS", 3),

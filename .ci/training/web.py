@@ -1,17 +1,19 @@
 """The loads for HTTP/1.1, HTTP/2 and S3."""
 
 import http.client
+import json
 import ssl
 import subprocess
 from contextlib import closing
 from typing import Any
+from urllib.parse import urlencode
 
 import boto3  # type: ignore[import-not-found, import-untyped, unused-ignore]
 from botocore.config import Config  # type: ignore[import-not-found, import-untyped, unused-ignore]
 from client import TOKEN, Client
 from servers import PATIENCE, SECRET
 
-FIELDS = {"User-Agent": "reports/2.4", "Accept": "*/*", "Content-Type": "application/octet-stream"}
+FIELDS = {"User-Agent": "reports/2.4", "Accept": "*/*"}
 
 
 def plain(client: Client) -> None:
@@ -48,6 +50,32 @@ def raises(client: Client) -> None:
             ask(connection, "PUT", f"/notes/{order}", token, b'{"state": "paid"}')
 
 
+def ids_in_bodies(client: Client) -> None:
+    with closing(http.client.HTTPConnection("127.0.0.1", client.port, timeout=PATIENCE)) as connection:
+        for step in range(client.steps):
+            parcels = [900_000 + client.dice.randrange(40) for _ in range(client.dice.choice([1, 1, 1, 2, 6]))]
+            stops = [stop(client, parcel) for parcel in parcels]
+            tour = {"driver": "Zoë", "tour": {"day": step, "stops": stops}}
+            body = json.dumps(tour, indent=2 if step % 5 == 0 else None, ensure_ascii=step % 2 == 0).encode()
+            chunks = [body[:50], body[50:]] if step % 25 == 0 else body
+            ask(connection, "PUT", f"/tours/{client.number}", TOKEN, chunks, label="application/json")
+            if step % 4 == 0:
+                form = urlencode({"place": "Gate 3, north", "parcel": parcels[0], "remark": client.text()})
+                ask(connection, "PUT", f"/scans/{client.number}", TOKEN, form.encode(), label="application/x-www-form-urlencoded")
+            if step % 4 == 1:
+                items = "".join(f'<c:Parcel number="{one}"><c:Goods>{client.text()}</c:Goods></c:Parcel>' for one in parcels)
+                document = f'<?xml version="1.0"?><c:Notice xmlns:c="urn:customs">{items}</c:Notice>'
+                ask(connection, "PUT", f"/customs/{client.number}", TOKEN, document.encode(), label="text/xml")
+            if step % 4 == 2:
+                ask(connection, "PUT", f"/parcels/{parcels[0]}", TOKEN, b"delivered")
+
+
+def stop(client: Client, parcel: int) -> dict[str, object]:
+    address = {"street": "Mill Lane 12", "town": "Leeds", "position": [53.7996, -1.5491], "floor": None}
+    written = str(parcel) if parcel % 8 == 0 else parcel
+    return {"address": address, "parcel": written, "signed": parcel % 2 == 0, "grams": client.size(), "remark": client.text()}
+
+
 def ask(
     connection: http.client.HTTPConnection,
     method: str,
@@ -55,9 +83,10 @@ def ask(
     token: int | None,
     body: bytes | list[bytes] | None = None,
     status: int | None = None,
+    label: str = "application/octet-stream",
 ) -> None:
     """A list goes in chunks. Without `status`, the request must succeed."""
-    connection.request(method, path, body, FIELDS | ({"Fencing-Token": str(token)} if token else {}))
+    connection.request(method, path, body, FIELDS | {"Content-Type": label} | ({"Fencing-Token": str(token)} if token else {}))
     answer = connection.getresponse()
     text = answer.read()
     if answer.status not in ([status] if status else [200, 201, 204]):
