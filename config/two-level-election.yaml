@@ -21,7 +21,7 @@ listeners:
         token: { header: Controller-Epoch }
 
       - name: partition
-        match: { path: "/topics/{topic}/{partition}/{*segment}" }
+        match: { path: "/topics/{topic}/{partition:int}/{*segment}" }
         fences:
           - { resource: "controller", token: { header: Controller-Epoch } }
           - { resource: "partition/{topic}/{partition}", token: { header: Leader-Epoch } }

@@ -5,8 +5,7 @@ import json
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from urllib.parse import parse_qs, urlsplit
 
-orders: dict[str, str] = {}
-stock: dict[str, str] = {}
+orders: dict[int, str] = {}
 
 
 def answer(method: str, target: str, order_in_header: str, body: str) -> object:
@@ -17,16 +16,18 @@ def answer(method: str, target: str, order_in_header: str, body: str) -> object:
             return "welcome"
         case "POST", ["orders", "search"]:
             return [order for order, state in orders.items() if state == body]
+        case "POST", ["orders", "batch"]:
+            orders.update({int(order["id"]): order["state"] for order in json.loads(body)})
         case "GET", ["orders", order]:
-            return orders.get(order.removesuffix(".json"))
+            return orders.get(int(order))
         case "PUT", ["orders", order]:
-            orders[order.removesuffix(".json")] = body
+            orders[int(order)] = body
         case "POST", ["payments"]:
-            orders[order_in_header] = "paid"
+            orders[int(order_in_header)] = "paid"
         case "POST", ["refunds"]:
-            orders[str(json.loads(body)["order"])] = "refunded"
-        case "POST", ["stock"]:
-            stock[parse_qs(url.query)["sku"][0]] = body
+            orders[int(json.loads(body)["order"])] = "refunded"
+        case "GET", ["cancel"]:
+            orders[int(parse_qs(url.query)["order"][0])] = "cancelled"
         case _:
             return None
     return "ok"

@@ -36,13 +36,16 @@ def rule_of_readme(guide):
     sh(GATE, "mkdir -p api/orders")
     start(GATE, "rclone serve webdav api --addr 127.0.0.1:9000")
     until(GATE, "curl 127.0.0.1:9000")
-    put = "curl -s -o /dev/null -w '%{{http_code}}' -X PUT -d {1} -H 'Fencing-Token: {1}' 127.0.0.1:8080/orders/{0}".format
+    put = "curl -s -o /dev/null -w '%{{http_code}}' -X PUT -d {1} -H 'Fencing-Token: {1}' -H '{2}' 127.0.0.1:8080/orders/{0}".format
     in_etcd = re.search("`(store: .*)`", (ROOT / guide.page).read_text())[1]
     for change in [lambda text: text, lambda text: re.sub("store: .*", in_etcd, text)]:
         guide.save(GATE, "orders.yaml", change=change)
         gate = start(GATE, "fencegate serve -c orders.yaml")
         until(GATE, "fencegate health -c orders.yaml --ready --upstreams")
-        assert [sh(GATE, put(*write)) for write in [(7, 34), (7, 33), (8, 33)]] == ["201", "412", "201"]
+        writes = [(7, 34), (7, 33), ("007", 33), (8, 33)]
+        statuses = [sh(GATE, put(order, token, f"Fencing-Lock: order/{int(order)}")) for order, token in writes]
+        assert statuses == ["201", "412", "412", "201"]
+        assert sh(GATE, put(7, 35, "Accept: */*")).startswith("4")
         assert sh(GATE, "cat api/orders/7") == "34"
         gate.terminate()
         gate.wait(PATIENCE)
@@ -250,26 +253,33 @@ def own_api():
     assert all("-c FILE" in sh(GATE, f"! fencegate {words} 2>&1") for words in ["serve", "check", "explain GET /", "lock-down"])
     guide.save(GATE, "fence.yaml")
     assert "ok" in sh(GATE, "fencegate check")
-    for part in ["fencegate explain", "shop.py &", "ORDER=", "fencegate verify"]:
+    for part in ["fencegate explain", "shop.py &", "HOLD=", "OLD=", "fencegate verify"]:
         guide.run(GATE, part)
-    assert "order/7" in sh(GATE, "etcdctl get --prefix /fencegate/shop/")
+    marks = sh(GATE, "etcdctl get --prefix --keys-only /fencegate/shop/")
+    assert set(re.findall(r"order/\w+", marks)) == {"order/7", "order/8"}, marks
 
     def under(lock, request):
         job = f"curl -sS --fail-with-body {request}"
         return attempt(GATE, f"fencegate hold --lock etcd://127.0.0.1:2379 --name {lock} --via API=http://127.0.0.1:8080 -- sh -c {shlex.quote(job)}").stdout
 
-    refund = """-H 'X-Order: 7' -d '{"order": 7}' $API/refunds"""
-    assert "unmatched-write" in under("order/7", refund)
-    sh(GATE, "cat >> fence.yaml && fencegate reload", textwrap.indent(guide.text("name: refund"), " " * 6))
-    for lock, request, path in [
-        ("order/7", "-H 'X-Order: 7' -X POST $API/payments", "/orders/7"),
-        ("order/7", refund, "/orders/7.json"),
-        ("stock", "-d 5 $API/stock?sku=red+cap", "/stock?sku=red%20cap"),
+    def direct(request, fields=""):
+        return sh(GATE, f"API=http://127.0.0.1:8080; curl -sS {fields} {request}")
+
+    # A batch needs each of its locks.
+    assert "wrong-lock" in under("order/7", "--json @batch.json $API/orders/batch")
+    for request, state in [
+        ("-X PUT -d open $API/orders/007", "open"),
+        ("-H 'X-Order: 07' -X POST $API/payments", "paid"),
+        ("""--json '{"order": "7"}' $API/refunds""", "refunded"),
+        ("$API/cancel?order=7", "cancelled"),
     ]:
-        assert under(lock, request) == '"ok"\n' and "wrong-lock" in under("order/8", request)
-        assert "stale-token" in sh(GATE, f"curl -X PUT -H 'Fencing-Token: 2' http://127.0.0.1:8080{path}")
-    assert "wrong-lock" in under("order/7", "-X PUT -d 1 $API/orders/07")
-    assert sh(GATE, "curl http://127.0.0.1:8080/orders/7") == '"refunded"\n'
+        before = direct("$API/orders/7")
+        assert "wrong-lock" in under("order/8", request) and "wrong-lock" in direct(request, "-H 'Fencing-Token: 999'")
+        assert "stale-token" in direct(request, "-H 'Fencing-Token: 2' -H 'Fencing-Lock: order/7'")
+        assert "urn:fencegate:" in direct(request) and direct("$API/orders/7") == before
+        assert under("order/7", request) == '"ok"\n' and direct("$API/orders/7") == f'"{state}"\n'
+    assert "bad-request" in under("order/7", "-X PUT -d open $API/orders/0_7")
+    assert "unmatched-write" in under("order/7", "-d 7 $API/returns")
     guide.assert_all_used()
 
 

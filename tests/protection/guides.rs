@@ -36,7 +36,7 @@ fn a_leader_that_misses_the_end_of_its_term_is_replaced() {
 }
 
 #[test]
-fn an_own_api_is_fenced_by_path_query_and_header() {
+fn an_own_api_is_fenced_by_the_ids_in_paths_fields_and_bodies() {
     follow("own_api", &[]);
 }
 
