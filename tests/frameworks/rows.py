@@ -168,6 +168,15 @@ UNUSUAL = [
     multipart("7", "?id=9", " id"),
     multipart("7", "?id=9", "[id]"),
     multipart("7", before='--cut\r\nContent-Disposition: form-data; name=id\r\n\r\n9\r\n'),
+    multipart("7", "?id=9", "id[]"),
+    request("POST /orders/update?id=9", '--cut\nContent-Disposition: form-data; name="id"\n\n7\n--cut--\n', "multipart/form-data; boundary=cut"),
+    form("id=7".encode("utf-16"), "?id=9", f"{FORM}; charset=utf-16"),
+    form("id=7", "?id=9", FORM.upper()),
+    form("id[a]=7", "?id=9"),
+    # PHP also loops over an object.
+    request("POST /orders/batch", '{"orders":{"first":{"id":7}}}', JSON),
+    request("POST /orders/batch", '{"orders":[{"id":9}],"Orders":[{"id":7}]}', JSON),
+    request("POST /rpc", '{"method":"order.get","method":"order.pay","params":{"id":7}}', JSON),
     # Most services ignore Content-Encoding.
     Request("POST", "/refunds", b'{"id":7}', (("Content-Type", JSON), ("Content-Encoding", "gzip"))),
     refund('{"id":7}'.encode("utf-16-le")),
@@ -192,7 +201,7 @@ EXCEPTIONS = {
     ("sinatra", path("010")): "order/8",
     **{("express", row): f"order/{LARGE - 1}" for row in [path(LARGE), number(LARGE), number(f'"{LARGE}"')]},
     # PHP makes a list, and `(int)` makes 1 of that.
-    **{("php", form(body)): "order/1" for body in ["id[]=7", "id[0]=7"]},
+    **{("php", row): "order/1" for row in [form("id[]=7"), form("id[0]=7"), multipart("7", "?id=9", "id[]")]},
 }
 
 # Under untyped.yaml, each of these gets a resource of its own.
