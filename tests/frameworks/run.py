@@ -122,8 +122,11 @@ def try_service(name):
     with ExitStack() as stack:
         shop = Shop(stack, name, "typed.yaml")
         requests = [*rows.ORDINARY, *rows.READS, *rows.REFUSED, *rows.UNUSUAL]
+        if name == "xmlrpc":
+            # At other paths it closes the connection with the body unread, and that reset can overtake its answer.
+            requests = [request for request in requests if request.target == "/RPC2"]
         faults = [f"{name}: {request}: {fault}" for request in requests for fault in faults_of(shop, request)]
-        landed = {request for request in rows.ORDINARY if shop.send(request, next(shop.tokens)).written}
+        landed = {request for request in rows.ORDINARY.keys() & requests if shop.send(request, next(shop.tokens)).written}
     print(f"{name}: {len(requests)} requests, {len(landed)} ordinary ones have written, {len(faults)} faults", flush=True)
     return faults + [f"{name} has written nothing"] * (not landed), landed
 
