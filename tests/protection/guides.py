@@ -253,7 +253,7 @@ def own_api():
     assert all("-c FILE" in sh(GATE, f"! fencegate {words} 2>&1") for words in ["serve", "check", "explain GET /", "lock-down"])
     guide.save(GATE, "fence.yaml")
     assert "ok" in sh(GATE, "fencegate check")
-    for part in ["fencegate explain", "shop.py &", "HOLD=", "OLD=", "fencegate verify"]:
+    for part in ["fencegate explain", "shop.py &", "HOLD=", "$OLD", "fencegate verify"]:
         guide.run(GATE, part)
     marks = sh(GATE, "etcdctl get --prefix --keys-only /fencegate/shop/")
     assert set(re.findall(r"order/\w+", marks)) == {"order/7", "order/8"}, marks
