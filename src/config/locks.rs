@@ -50,8 +50,8 @@ section! {
         lock: Text => "locks/{share}",
         /// The resources that these locks guard, as the rules name them.
         resource: Text => "share/{share}",
-        /// A write to these resources must name its lock, as `fencegate hold` does. Otherwise a write that names no
-        /// lock is judged by its token alone.
+        /// A write to these resources must name its lock, as `fencegate hold` does. A read that names none passes as
+        /// if it had no token. Without this key, the token alone decides about such requests.
         required: Flag = "false",
         /// Raises the mark as soon as a holder has lost its lock, before the next holder has written. This
         /// needs a url.

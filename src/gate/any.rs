@@ -1,6 +1,7 @@
 //! Settings and gates of any protocol, for the server, which knows no protocol.
 
 use std::any::Any;
+use std::collections::HashMap;
 use std::fmt::Debug;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -81,6 +82,10 @@ pub trait Settings: Debug + Send + Sync {
     /// Takes over the names of settings that an earlier run or another gate had. The gate may exist already.
     #[doc(hidden)]
     fn recall(&self, _earlier: &dyn Settings) {}
+
+    /// Makes each request for one of these resources count under its other names too, until the rename ends.
+    #[doc(hidden)]
+    fn set_spellings(&self, _by_resource: HashMap<String, Vec<String>>) {}
 
     /// See [`AnyGate::keeps_old_names`].
     #[doc(hidden)]

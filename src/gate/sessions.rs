@@ -116,6 +116,11 @@ impl<S> OpenSessions<S> {
                 .all(|change| change.spares(ip, |_| false))
     }
 
+    /// Whether the present rules are stricter than this gate's.
+    pub(crate) fn is_overruled(&self) -> bool {
+        self.is_overruled.load(Ordering::Relaxed)
+    }
+
     /// Whether a write may be under way that the present rules would put under other fences.
     pub(super) fn has_overruled_work(&self) -> bool {
         let works = |(signal, _): &(Arc<Signal>, Obeys<S>)| {

@@ -1,6 +1,7 @@
 //! Implements the traits of `any.rs` for the settings and the gates of each [`Protocol`].
 
 use std::any::Any;
+use std::collections::HashMap;
 use std::fmt::Debug;
 use std::future::Future;
 use std::net::SocketAddr;
@@ -91,6 +92,10 @@ impl<P: Protocol> Settings for TypedSettings<P> {
         let present = former.description.get_or_init(|| describe().into());
         let earlier = former.iter().filter_map(|rules| rules.former().description.get());
         [present].into_iter().chain(earlier).cloned().collect()
+    }
+
+    fn set_spellings(&self, by_resource: HashMap<String, Vec<String>>) {
+        *P::rules(&self.0).former().spellings.write() = by_resource;
     }
 
     fn recall(&self, earlier: &dyn Settings) {

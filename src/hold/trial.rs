@@ -26,6 +26,7 @@ pub(crate) struct Trial<'o> {
 }
 
 /// What one holder of the lock presents.
+#[derive(Clone)]
 pub(crate) struct Token {
     term: Arc<Term>,
     header: String,

@@ -34,6 +34,7 @@ mod rollout;
 mod running;
 mod session_wait;
 mod signals;
+mod spellings;
 mod stop;
 mod store;
 mod succession;

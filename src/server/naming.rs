@@ -12,12 +12,13 @@ use super::names::{Entry, Names};
 use super::proof::Proof;
 use super::reload::warn_of_old_names;
 use super::rollout::{Agreed, Rollout};
+use super::spellings::note_spellings;
 use super::succession::{inherit, renames_of};
 use crate::base::pause::Pause;
 use crate::gate::Config;
 use crate::marks::keeper::CurrentKeeper;
 use crate::marks::ledger::etcd::Agent;
-use crate::marks::ledger::{Memo, MemoError};
+use crate::marks::ledger::{Ledger, Memo, MemoError};
 use crate::server::admin::{Effective, NotReloaded};
 
 /// It is locked during a reload, and while a tenure begins. A tenure that began during a reload could serve under rules
@@ -70,13 +71,13 @@ impl Naming {
         // A reload needs the descriptions of the rules that it replaces.
         naming.names();
         if agent.is_none() {
-            naming.recall()?;
+            naming.recall(current_keeper.get().ledger())?;
         }
         Ok(Arc::new(Mutex::new(naming)))
     }
 
     /// Takes over the stored names, and saves the own ones. The gate must not serve before this has succeeded.
-    pub(super) fn recall(&mut self) -> Result<(), NotRecalled> {
+    pub(super) fn recall(&mut self, ledger: &dyn Ledger) -> Result<(), NotRecalled> {
         let stored = self.current_keeper.memos().read(Memo::Names)?;
         match self.names().check_formats(&stored) {
             // An operator is changing the format at one gate after the other.
@@ -84,6 +85,8 @@ impl Naming {
             checked => checked?,
         }
         self.take_over(&stored)?;
+        let spellings = note_spellings(&self.config.listeners, ledger);
+        spellings.map_err(|error| MemoError::Unavailable(format!("{UNSEARCHED}: {error}")))?;
         self.note_new_names(&self.config);
         self.has_served = true;
         self.declare(Occasion::Resume);
@@ -112,7 +115,13 @@ impl Naming {
             true => Vec::new(),
             false => self.stored_for(&names)?,
         };
+        let keeper = self.current_keeper.get();
         let mut ask_other_gates = || {
+            // A gate that stands by searches when its tenure begins.
+            if keeper.is_owner() {
+                let spellings = note_spellings(&after.listeners, keeper.ledger());
+                spellings.map_err(|error| NotReloaded(format!("{UNSEARCHED}: {error}")))?;
+            }
             let rollout = self.rollout.as_mut();
             rollout
                 .map(|rollout| rollout.propose(after, &effective.json, forget_old_names))
@@ -275,5 +284,6 @@ pub(super) fn etcd_retry() -> Pause {
     Pause::new(Duration::from_millis(100), Duration::from_secs(1))
 }
 
+const UNSEARCHED: &str = "the marks can't be searched for other spellings of the ids that have a type now";
 const PERIOD: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(20);

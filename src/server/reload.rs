@@ -122,9 +122,9 @@ fn gets_a_type<'c>(one: &'c One, earlier: impl Iterator<Item = &'c One> + Clone)
         earlier
             .clone()
             .flat_map(shapes)
-            .all(|old| old.has_type || !old.overlaps(new, false))
+            .all(|old| !old.types.is_empty() || !old.overlaps(new, false))
     };
-    let typed = shapes(one).find(|new| is_renamed && new.has_type && !had_type(new));
+    let typed = shapes(one).find(|new| is_renamed && !new.types.is_empty() && !had_type(new));
     typed.map(Shape::as_str)
 }
 

@@ -107,11 +107,13 @@ impl Tenures {
     /// Takes over the names that other gates have used. `None` if the tenure ends before etcd answers.
     async fn recall_names(
         &self,
-        ledger: &EtcdLedger,
+        ledger: &Arc<EtcdLedger>,
     ) -> Result<Option<OwnedMutexGuard<Naming>>, NotRecalled> {
         let mut retry = etcd_retry();
         while ledger.over().is_none() {
-            match aside(Arc::clone(&self.naming).lock_owned().await, Naming::recall).await {
+            let marks = Arc::clone(ledger);
+            let recall = move |naming: &mut Naming| naming.recall(&*marks);
+            match aside(Arc::clone(&self.naming).lock_owned().await, recall).await {
                 (naming, Ok(())) => return Ok(Some(naming)),
                 (_, Err(NotRecalled::Memo(MemoError::Unavailable(why)))) => {
                     tracing::debug!(why, "the earlier names can't be read yet")

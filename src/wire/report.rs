@@ -59,7 +59,8 @@ impl Fencing {
     }
 }
 
-/// Whether the rules take a request over HTTP for a write. An answer says it only if the method suggests the opposite.
+/// Whether the rules take a request over HTTP for a write. A refusal says it if the gate has read the head. An answer
+/// of the store says it only if the method suggests the opposite.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Access {
     Read,

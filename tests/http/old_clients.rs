@@ -57,7 +57,7 @@ fn an_offer_of_tls_is_ignored() {
     let (backend, received) = RawBackend::answering(OK);
     for upgrades in ["upgrades: refuse", "upgrades: pass"] {
         let gate = Setup::default().listener(upgrades).start(backend.port);
-        for offer in ["TLS/1.2", "tls/1.0, TLS/1.3", "h2c, TLS"] {
+        for offer in ["TLS/1.2", "tls/1.0, TLS/1.3", "h2c, TLS", "TLS/1.0, HTTP/1.1"] {
             let write = put("/orders/1", 1).field("Connection", "Upgrade");
             gate.send(write.field("Upgrade", offer)).is_ok();
             let (request, _) = received.recv().unwrap();

@@ -39,6 +39,17 @@ fn the_rule_decides_whether_a_lost_answer_is_a_lost_write() {
             76,
         ),
         (&by_rule, format!("curl -s {LOST} $STORE/other"), 0),
+        // The gate refuses the head, so no rule sees it.
+        (
+            &by_rule,
+            format!("curl -s $STORE/page.php?{}", "a".repeat(70_000)),
+            76,
+        ),
+        (
+            &by_rule,
+            "curl -s -H 'X-HTTP-Method-Override: DELETE' $STORE/other".into(),
+            76,
+        ),
         (&by_rule, call("get", LOST), 0),
         (&by_rule, call("put", LOST), 76),
         (
@@ -61,8 +72,9 @@ fn the_rule_decides_whether_a_lost_answer_is_a_lost_write() {
 #[test]
 fn a_get_that_writes_is_missing_if_the_gate_dies_before_its_answer() {
     let job = Job::new();
-    for (path, code) in [("page.php", 76), ("other", 0)] {
-        let (store, mut gate) = start_with(Setup::rules(RULES));
+    for (path, code) in [("page.php", 76), ("rpc?_method=DELETE", 76), ("other", 0)] {
+        let rules = RULES.replace("safe_methods: [POST]", "safe_methods: [GET, POST]");
+        let (store, mut gate) = start_with(Setup::rules(&rules).listener("method_override: allow"));
         let words = format!("--strict --exact --via STORE=http://127.0.0.1:{}", gate.port);
         let script = format!("curl -s $STORE/first; curl -s -H 'x-stub-hold: a' $STORE/{path}; true");
         let ended = std::thread::scope(|scope| {
@@ -73,6 +85,13 @@ fn a_get_that_writes_is_missing_if_the_gate_dies_before_its_answer() {
         });
         assert_eq!(ended.code, Some(code), "{path}: {ended:?}");
     }
+}
+
+#[test]
+fn verify_works_where_each_method_is_a_write() {
+    let job = Job::new();
+    let (_store, gate) = start_with(Setup::default().listener("safe_methods: []"));
+    job.verify(&super::orders(gate.port)).passes("late-write");
 }
 
 #[test]

@@ -211,7 +211,7 @@ fn own_syntax(rest: &str, syntax: Syntax) -> Option<usize> {
     let (inside, _) = rest.strip_prefix('{')?.split_once('}')?;
     let typed = inside
         .split_once(':')
-        .filter(|(_, word)| IdType::named(word.trim()).is_some());
+        .filter(|(_, word)| IdType::meant_by(word.trim()).is_some());
     let name = typed
         .map(|(name, _)| name)
         .or(inside.strip_prefix('*'))

@@ -4,8 +4,11 @@
 //! yet, so a holder that was refused a moment ago would be let in. Therefore requests are also compared under
 //! their earlier names, until an operator ends that.
 
+use std::collections::HashMap;
 use std::iter::successors;
 use std::sync::{Arc, OnceLock};
+
+use parking_lot::RwLock;
 
 use super::overlap::Renaming;
 use super::shortcuts::Shortcuts;
@@ -26,6 +29,8 @@ pub struct Former<R> {
     /// The domains of an HTTP listener with the key `s3`.
     pub(crate) s3: Option<Domains>,
     pub(crate) http: ListOptions,
+    /// While a rename adds a type: for a present name, the stored names that have other spellings of its id.
+    pub(crate) spellings: RwLock<HashMap<String, Vec<String>>>,
     /// The rules as other gates get them.
     pub(crate) description: OnceLock<Arc<str>>,
 }
@@ -55,6 +60,7 @@ impl<R> Former<R> {
             harmless: Box::default(),
             s3: None,
             http: ListOptions::default(),
+            spellings: RwLock::default(),
             description: OnceLock::new(),
         }
     }

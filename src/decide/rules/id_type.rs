@@ -18,6 +18,15 @@ impl IdType {
             .find(|known| known.word().eq_ignore_ascii_case(word))
     }
 
+    /// The type that another tool's word stands for.
+    pub(super) fn meant_by(word: &str) -> Option<IdType> {
+        match &*word.to_ascii_lowercase() {
+            "integer" | "long" | "number" => Some(IdType::Int),
+            "guid" => Some(IdType::Uuid),
+            _ => IdType::named(word),
+        }
+    }
+
     pub(super) fn word(self) -> &'static str {
         match self {
             IdType::Int => "int",
@@ -47,6 +56,12 @@ impl IdType {
             IdType::Int if number.contains(['.', 'e', 'E']) => whole_float(number).map(Cow::Owned),
             IdType::Int | IdType::Uuid => self.name_of_text(number),
         }
+    }
+
+    /// The same for a text that may be a number of JSON.
+    pub(super) fn name_of_json(self, text: &str) -> Option<Cow<'_, str>> {
+        let is_number = text.parse::<f64>().is_ok() && text.ends_with(|last: char| last.is_ascii_digit());
+        is_number.then(|| self.name_of_number(text))?
     }
 
     /// Whether some spelling of some id has this character.

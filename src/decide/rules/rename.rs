@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::fold::folded;
 use super::pieces::{Piece, split};
-use super::{AnyRule, Fenced, NamePattern, ShapePart};
+use super::{AnyRule, Fenced, IdType, NamePattern, ShapePart};
 use crate::base::TokenFormat;
 
 /// A fence of earlier rules, and a present one that may get some of its requests.
@@ -24,6 +24,7 @@ pub(crate) struct Names {
     template: Box<str>,
     parts: Vec<ShapePart>,
     fold_case: bool,
+    types: Vec<(Box<str>, IdType)>,
 }
 
 impl Rename {
@@ -56,7 +57,36 @@ impl Rename {
         if !self.has_same_captures || has_lost_case {
             return None;
         }
-        let captures = self.from.captures(old)?;
+        self.fill(&self.from.captures(old)?)
+    }
+
+    /// Whether an id has a type now, and had none or another one.
+    pub(crate) fn adds_type(&self) -> bool {
+        let is_new = |typed| !self.from.types.contains(typed);
+        self.to.types.iter().any(is_new) && self.from.format.same_kind(self.to.format)
+    }
+
+    /// The new name for an old one whose id isn't in its plain spelling. Placeholders of the same name count as the same id.
+    pub(crate) fn name_with_types(&self, old: &str) -> Option<String> {
+        self.from.pattern.fits(old).then_some(())?;
+        let spelled = self.from.captures(old)?;
+        let mut ids = Vec::new();
+        for (hole, id_type) in &self.to.types {
+            let text = spelled.get(&**hole)?;
+            ids.push((
+                &**hole,
+                id_type
+                    .name_of_text(text)
+                    .or_else(|| id_type.name_of_json(text))?,
+            ));
+        }
+        let mut plain = spelled.clone();
+        plain.extend(ids.iter().map(|(hole, id)| (*hole, &**id)));
+        (plain != spelled).then(|| self.fill(&plain))?
+    }
+
+    /// The new name with these texts for its placeholders.
+    fn fill(&self, captures: &HashMap<&str, &str>) -> Option<String> {
         let texts = split(&self.to.template)
             .ok()?
             .into_iter()
@@ -80,6 +110,7 @@ impl Names {
             template: fence.shape.as_str().into(),
             parts: fence.shape.parts(fence.fold_case).collect(),
             fold_case: fence.fold_case,
+            types: fence.shape.types.clone(),
         }
     }
 

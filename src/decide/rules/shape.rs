@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use super::fold::folded;
+use super::id_type::IdType;
 use super::index::Sketch;
 
 /// The names that a rule can give to resources.
@@ -16,8 +17,8 @@ pub struct Shape {
     /// How long the marks of these names stay unused. It is here because other crates build a `Fenced` field by
     /// field, so that type can't get another one.
     pub(crate) forget_after: Option<Duration>,
-    /// Whether an id in these names has a type.
-    pub(crate) has_type: bool,
+    /// The placeholders whose ids have a type.
+    pub(crate) types: Vec<(Box<str>, IdType)>,
 }
 
 /// One part of a name.
@@ -39,7 +40,7 @@ impl Shape {
             text: text.into(),
             parts: parts.into_iter().collect(),
             forget_after: None,
-            has_type: false,
+            types: Vec::new(),
         }
     }
 

@@ -13,7 +13,7 @@ use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
 use crate::base::{Clock, Token, TokenFormat};
 use crate::decide::fence::{Claim, Step};
 use crate::decide::resource::{CachedMark, ResourceEvent};
-use crate::marks::ledger::{Audit, AuditEntry, Floor, Mark, StoreError};
+use crate::marks::ledger::{Audit, AuditEntry, Floor, Ledger, Mark, StoreError};
 use crate::observe::events::Actor;
 
 /// How many marks a search reads at a time. Raises go on between two batches.
@@ -94,6 +94,11 @@ pub enum OperatorError {
 }
 
 impl Keeper {
+    /// Only for reading.
+    pub(crate) fn ledger(&self) -> &dyn Ledger {
+        &*self.ledger
+    }
+
     /// Up to `limit` fences whose names start with `prefix` and come after `after`, in the order of their
     /// bytes. It blocks the thread while it reads the ledger.
     ///

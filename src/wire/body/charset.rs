@@ -59,7 +59,12 @@ impl Charset {
     pub(super) fn decode(self, bytes: &[u8]) -> Result<Cow<'_, str>, Unreadable> {
         let decoded = match (self, str::from_utf8(bytes)) {
             (_, Ok(text)) if self == Charset::Utf8 || text.is_ascii() => Some(Cow::Borrowed(text)),
-            (Charset::Utf8, _) => return Err(Unreadable::about("this text is not UTF-8:", bytes)),
+            (Charset::Utf8, _) => {
+                return Err(Unreadable::about(
+                    "Content-Type names no other charset, and this text is not UTF-8:",
+                    bytes,
+                ));
+            }
             // Many stores ignore the label, and read valid UTF-8 as UTF-8.
             (Charset::AsciiOnly, _) | (_, Ok(_)) => None,
             (_, Err(_)) => bytes.iter().map(|byte| self.character(*byte)).collect(),

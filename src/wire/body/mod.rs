@@ -72,6 +72,11 @@ impl<'a> Body<'a> {
         }
     }
 
+    /// Whether a store may read the body of a request with these header fields as a form.
+    pub(crate) fn is_labelled_as_form(fields: &[Header<'_>]) -> bool {
+        ContentType::of(fields).map_or(true, |content_type| content_type.kind() != MediaKind::Other)
+    }
+
     /// Whether this format reads the body. Each format reads an empty body, which has no values.
     pub(crate) fn read_as(&self, format: Format) -> Result<(), Unreadable> {
         let content = self.content().map_err(Unreadable::clone)?;

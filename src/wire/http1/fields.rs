@@ -304,13 +304,15 @@ fn must_go_on(name: &str) -> bool {
 /// The protocols that an Upgrade field names, without `h2c` and TLS. Clients offer these two with plain
 /// requests, and go on without them. Inside them, the gate would see no request.
 pub(super) fn upgrades(value: &[u8]) -> impl Iterator<Item = &[u8]> {
-    elements(value).filter(|protocol| !protocol.eq_ignore_ascii_case(b"h2c") && !is_tls(protocol))
+    elements(value).filter(|protocol| !is_ignored(protocol))
 }
 
-/// `TLS`, with any version or without one.
-fn is_tls(protocol: &[u8]) -> bool {
+/// `h2c`, or `TLS` with any version or without one. An offer of TLS may also name the HTTP/1.1 inside it.
+fn is_ignored(protocol: &[u8]) -> bool {
     let name = protocol.split(|b| *b == b'/').next();
     name.is_some_and(|name| name.eq_ignore_ascii_case(b"tls"))
+        || protocol.eq_ignore_ascii_case(b"h2c")
+        || protocol.eq_ignore_ascii_case(b"http/1.1")
 }
 
 /// The elements of a comma-separated list, without the empty ones.

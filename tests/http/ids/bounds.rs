@@ -34,13 +34,48 @@ fn a_body_that_is_still_arriving_delays_no_holder_and_is_compared_at_its_end() {
 
 #[test]
 fn a_reload_during_a_body_lets_no_write_past_the_new_rules() {
-    let (store, mut gate) = start_with(Setup::rules(SHOP));
-    let mut old = begin_batch(&gate, 33, 100);
-    gate.setup.rules = SHOP.replace("\"order/", "\"new/");
+    let under_batch = |line: &str| SHOP.replace("- name: batch", &format!("- name: batch\n        {line}"));
+    let own_names = SHOP.replacen(
+        "type: int } }\n        resource: \"order/",
+        "type: int } }\n        resource: \"batch/",
+        1,
+    );
+    for before in [
+        own_names.clone(),
+        own_names.replace("- name: batch", "- name: batch\n        mode: observe"),
+        SHOP.replace("json: \"$.orders[*].id\", type: int", "json: \"$.orders[*].id\""),
+    ] {
+        let (store, mut gate) = start_with(Setup::rules(&before));
+        let body = r#"{"orders":[{"id":"07"}]}"#;
+        let mut old = begin_batch(&gate, 33, body.len());
+        gate.setup.rules = SHOP.into();
+        gate.reload();
+        gate.send(put("/orders/7", 34)).is_ok();
+        old.send(body).reply().is(503, "draining");
+        assert_eq!(store.tokens(), [34]);
+    }
+    // A reload that makes nothing stricter lets the request finish.
+    let (_store, mut gate) = start_with(Setup::rules(SHOP));
+    let mut healthy = begin_batch(&gate, 34, 100);
+    gate.setup.rules = under_batch("drain_timeout: 9s");
     gate.reload();
-    gate.send(put("/orders/7", 34)).is_ok();
-    assert!(matches!(old.send(padded(100)).reply().status, 412 | 503));
-    assert_eq!(store.tokens(), [34]);
+    healthy.send(padded(100)).reply().is_ok();
+}
+
+#[test]
+fn a_reload_during_a_body_lets_no_write_pass_as_a_read() {
+    let (store, mut gate) = start_with(Setup::rules(&SHOP.replace("order.get*", "order.*")));
+    let body = r#"{"method":"order.close","params":{"id":7}}"#;
+    let mut old = Conn::open(gate.port);
+    old.send(format!(
+        "POST /rpc HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: {}\r\n\r\n",
+        body.len()
+    ));
+    old.read_head().unwrap();
+    gate.setup.rules = SHOP.into();
+    gate.reload();
+    old.send(body).reply().is(503, "draining");
+    assert!(store.journal().is_empty());
 }
 
 #[test]

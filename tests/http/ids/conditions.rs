@@ -27,6 +27,24 @@ fn a_read_by_post_needs_no_token_unless_a_write_is_beside_it() {
 }
 
 #[test]
+fn a_form_cannot_turn_a_read_by_post_into_a_write() {
+    let rules = "
+      - { name: read, match: { path: '/o/{id}', methods: [POST] }, safe_methods: [POST], resource: o, token: { header: Fencing-Token } }
+      - { name: write, match: { path: '/o/{id}' }, resource: o, token: { header: Fencing-Token } }";
+    for (line, status, reason) in [
+        ("", 400, "method-override"),
+        ("method_override: allow", 428, "missing-token"),
+    ] {
+        let (_store, gate) = start_with(Setup::rules(rules).listener(line));
+        gate.send(post("/o/7", FORM, "_method=DELETE")).is(status, reason);
+        gate.send(post("/o/7", FORM, "_method=DELETE").chunked(3))
+            .is(status, reason);
+        gate.send(post("/o/7", FORM, r#"{"q":"a"}"#)).is_ok();
+        gate.send(post("/o/7", JSON, " ".repeat(2_000_000))).is_ok();
+    }
+}
+
+#[test]
 fn a_body_that_fits_only_in_part_never_reaches_a_laxer_rule() {
     let shop = Shop::new(Setup::rules(SHOP).listener("unmatched: { writes: pass }"));
     for methods in [
@@ -141,6 +159,14 @@ fn the_rule_says_what_a_read_only_client_may_send() {
     send(calls(&["\"order.get\""]).chunked(5)).is_ok();
     send(calls(&["\"order.close\""]).token(1).chunked(5)).is(403, "not-allowed");
     send(ask("GET", "/order.php?id=7").token(1)).is(403, "not-allowed");
+    let observing = "
+      - { name: seen, mode: observe, match: { path: /rpc, json: { $.method: get } }, safe_methods: [POST], resource: a, token: { header: T } }";
+    let (_other, observer) = start_with(Setup::rules(observing).listener(&clients));
+    let unreadable = post("/rpc", JSON, r#"{"method":"set","v":NaN}"#);
+    let login = "Bearer a-long-enough-secret-of-the-viewer";
+    observer
+        .send(unreadable.field("Authorization", login))
+        .is(403, "not-allowed");
     // No body is awaited before the login.
     let head = "POST /rpc HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 9\r\n\r\n";
     assert_eq!(Conn::open(gate.port).send(head).reply().status, 401);

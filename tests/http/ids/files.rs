@@ -20,6 +20,7 @@ fn a_mistake_is_refused_with_its_cure() {
     let capture = |keys: &str| format!("match: {{ path: /a }}, resource: 'o/{{id}}', captures: {{ {keys} }}");
     for (listener, rule, wanted) in [
         ("", path("/{id:long}", "o"), "the types are int and uuid"),
+        ("", path("/{key:guid}", "o"), "as in {key:uuid}"),
         ("", path("/{*id:int}", "o"), "can't have a type"),
         ("", path("/{id:int}", "o/{id:int}"), "here, write {id}"),
         ("", path("/a", "o/{id}"), "under the rule's key captures"),
@@ -92,6 +93,8 @@ fn check_warns_where_a_get_that_writes_could_still_pass_as_a_read() {
     for (listener, rule, wanted) in [
         ("", page("[]"), "unmatched: { reads: deny }"),
         (deny, page("[]"), ""),
+        ("", page("[]").replace("path: /a", ""), ""),
+        ("", "match: { path: '/{id:int}' }, resource: 'o/{id}'".into(), ""),
         ("safe_methods: [],", page("[]"), ""),
         ("", page("[get, HEAD, POST]"), ""),
         (deny, page("[HEAD]"), "remove HEAD"),

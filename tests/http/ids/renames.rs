@@ -25,13 +25,19 @@ fn a_new_type_lets_no_old_token_in() {
     for by_restart in [false, true] {
         let (_store, mut gate) = start_with(Setup::rules(&untyped()));
         gate.send(put("/o/007", 34)).is_ok();
-        gate.send(batch(&["\"08\""]).token(34)).is_ok();
+        gate.send(batch(&["\"08\"", "6.0"]).token(34)).is_ok();
         change(
             &mut gate,
             &SHOP.replace("/orders/{id:int}", "/o/{id:int}"),
             by_restart,
         );
-        gate.send(put("/o/007", 33)).is(412, "stale-token");
+        for spelling in ["007", "7", "+07"] {
+            gate.send(put(&format!("/o/{spelling}"), 33))
+                .is(412, "stale-token");
+        }
+        for ids in [&["7"][..], &["8"], &["6"], &["\"08\"", "\"9\\n\""]] {
+            gate.send(batch(ids).token(33)).is(412, "stale-token");
+        }
         gate.send(batch(&["1", "\"08\""]).token(33))
             .is(412, "stale-token");
         gate.send(batch(&["1", "\"08\""]).token(33).chunked(4))
@@ -39,6 +45,18 @@ fn a_new_type_lets_no_old_token_in() {
         gate.send(batch(&["1", "\"08\""]).token(34)).is_ok();
         gate.send(put("/o/8", 33)).is(412, "stale-token");
     }
+}
+
+#[test]
+fn a_value_that_the_earlier_rule_refused_takes_no_other_id_its_old_name() {
+    let (_store, mut gate) = start_with(Setup::rules(&SHOP.replace("\"order/", "\"old/")));
+    gate.send(batch(&["7"]).token(34)).is_ok();
+    change(&mut gate, &untyped().replace("order.*", "*"), false);
+    gate.send(batch(&["7", "\"x\""]).token(33)).is(412, "stale-token");
+    let calls =
+        "{\"method\":\"order.close\",\"params\":{\"id\":7}}\n{\"method\":\"user.add\",\"params\":{\"id\":1}}";
+    gate.send(post("/rpc", JSON, calls).token(33))
+        .is(412, "stale-token");
 }
 
 #[test]

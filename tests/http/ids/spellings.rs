@@ -2,6 +2,7 @@
 
 use super::{FORM, JSON, SHOP, Shop, post};
 use crate::harness::gate::{Setup, ask};
+use crate::harness::pages;
 
 #[test]
 fn a_kept_slash_is_a_character_of_its_segment() {
@@ -15,6 +16,29 @@ fn a_kept_slash_is_a_character_of_its_segment() {
     }
     assert_eq!(shop.store.journal()[0].target, "/@team%2fx");
     shop.refuses(write("/a%2F..%2Fb"), "ambiguous-path", ".. segment");
+}
+
+#[test]
+fn the_manuals_rules_give_both_spellings_of_a_package_one_resource() {
+    let manual = std::fs::read_to_string(pages::at("docs/rules.md")).unwrap();
+    let rules = manual
+        .lines()
+        .filter(|line| line.starts_with("- { name: package"));
+    let rules: String = rules.map(|line| format!("\n      {line}")).collect();
+    for rules in [
+        rules.clone(),
+        rules.replace("{ name:", "{ fold_case: true, name:"),
+    ] {
+        let shop = Shop::new(Setup::rules(&rules).listener("encoded_slashes: keep"));
+        for target in [
+            "/@team%2fx",
+            "/@team%2Fx/-rev/1",
+            "/@team/x",
+            "/@team/x/-/x-1.0.0.tgz/-rev/1",
+        ] {
+            shop.raises(ask("DELETE", target), &["package/@team%2Fx"]);
+        }
+    }
 }
 
 #[test]

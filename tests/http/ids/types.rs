@@ -75,7 +75,11 @@ fn a_required_lock_must_be_named_in_its_plain_spelling() {
         "order/8",
     );
     shop.gate.send(write("/orders/7")).is(428, "missing-token");
-    shop.raises(ask("GET", "/orders/7"), &["order/7"]);
+    shop.raises(ask("GET", "/orders/7"), &[]);
+    shop.raises(
+        ask("GET", "/orders/7").field("Fencing-Lock", "order/7"),
+        &["order/7"],
+    );
 
     let with = |tokens: &str| {
         batch(&["7", "8"])

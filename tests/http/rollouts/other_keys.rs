@@ -184,6 +184,26 @@ fn a_rename_goes_through_gates_of_this_and_the_last_release() {
 }
 
 #[test]
+fn a_gate_that_starts_with_a_new_type_finds_the_marks_of_other_spellings_in_etcd() {
+    let rule = "
+      - { name: o, match: { path: '/o/{id}' }, resource: 'o/{id}', token: { header: Fencing-Token } }";
+    for active in ["one", "all"] {
+        let stage = Stage::new();
+        let mut gate = stage.start(active, rule);
+        wait_active(&gate);
+        gate.send(put("/o/007", 34)).is_ok();
+        gate.setup.rules = rule.replacen("{id}", "{id:int}", 1);
+        gate.reload();
+        gate.send(put("/o/7", 33)).is(412, "stale-token");
+        gate.stop();
+        gate.start();
+        wait_active(&gate);
+        gate.send(put("/o/7", 33)).is(412, "stale-token");
+        gate.send(put("/o/7", 34)).is_ok();
+    }
+}
+
+#[test]
 fn active_gates_compare_types_and_captures() {
     let rule = "
       - { name: o, match: { path: /o }, captures: { id: { json: $.id, type: int } }, resource: 'o/{id}', token: { header: Fencing-Token } }";

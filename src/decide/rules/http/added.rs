@@ -40,8 +40,8 @@ impl AddedTerms {
 impl ListOptions {
     pub(crate) fn of(rules: &[Rule]) -> ListOptions {
         ListOptions {
-            reads_bodies: rules.iter().any(Rule::reads_body),
-            reads_forms: rules.iter().any(Rule::reads_form),
+            reads_bodies: rules.iter().any(|rule| rule.reads_body() || rule.reads_by_post()),
+            reads_forms: rules.iter().any(|rule| rule.reads_form() || rule.reads_by_post()),
             has_own_methods: rules.iter().any(|rule| rule.own_safe_methods().is_some()),
             ..ListOptions::default()
         }
@@ -87,6 +87,11 @@ impl Rule {
         self.body_formats().contains(&Format::Form)
     }
 
+    /// Such a POST needs no token, so the gate has to look for `_method` in its form.
+    pub(super) fn reads_by_post(&self) -> bool {
+        self.is_safe("POST", |_| false)
+    }
+
     /// Whether some id of the rule has a type.
     pub(crate) fn has_typed_ids(&self) -> bool {
         self.path.has_types() || self.captures().any(|capture| capture.id_type.is_some())
@@ -111,9 +116,18 @@ impl RuleSet {
         !self.is_safe(method) || self.former.http.has_own_methods && self.rules.iter().any(is_write)
     }
 
-    /// The paths of the rules that have their own `safe_methods`, with these.
-    pub(super) fn own_safe_methods(&self) -> impl Iterator<Item = (&str, &[Box<str>])> {
-        let rules = self.rules.iter();
-        rules.filter_map(|rule| Some((rule.path.as_str(), rule.own_safe_methods()?)))
+    /// False if a rule's own `safe_methods` could have made a read of what is a write now.
+    pub(super) fn has_reads_of(&self, before: &RuleSet) -> bool {
+        fn reach(rule: &Rule) -> impl PartialEq {
+            let head = (
+                rule.path.as_str(),
+                &rule.methods,
+                &rule.conditions,
+                rule.fold_case,
+            );
+            (head, rule.body_conditions(), rule.own_safe_methods())
+        }
+        !self.former.http.has_own_methods && !before.former.http.has_own_methods
+            || self.rules.iter().map(reach).eq(before.rules.iter().map(reach))
     }
 }

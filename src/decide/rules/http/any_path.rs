@@ -11,7 +11,8 @@ impl RuleSet {
     /// [`path::read`], but an ambiguous path is an error only if its reading could matter.
     #[inline]
     pub(super) fn read_path(&self, path: &str, into: &mut Segments) -> Result<(), &'static str> {
-        let read = match self.former.http.keeps_slashes {
+        into.keeps_slashes = self.former.http.keeps_slashes;
+        let read = match into.keeps_slashes {
             true => path::read_with_kept_slashes(path, self.paths, into),
             false => path::read(path, self.paths, into),
         };

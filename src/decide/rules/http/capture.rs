@@ -33,24 +33,22 @@ impl NamedCapture {
     pub(super) fn ids<'a>(&self, asked: &Asked<'a>) -> Result<Vec<Cow<'a, str>>, InvalidValue> {
         let mut ids = Vec::new();
         for source in &self.sources {
-            self.add_ids(source, asked, &mut ids)?;
+            for value in source.values(asked, &self.name)? {
+                let invalid =
+                    |flaw| InvalidValue(format!("{{{}}} from {} {flaw}", self.name, source.description()));
+                ids.push(self.name_of(value).map_err(invalid)?);
+            }
         }
         Ok(ids)
     }
 
-    pub(super) fn add_ids<'a>(
-        &self,
-        source: &IdSource,
-        asked: &Asked<'a>,
-        ids: &mut Vec<Cow<'a, str>>,
-    ) -> Result<(), InvalidValue> {
-        for value in source.values(asked, &self.name)? {
-            let id = self.name_of(value).map_err(|flaw| {
-                InvalidValue(format!("{{{}}} from {} {flaw}", self.name, source.description()))
-            })?;
-            ids.push(id);
-        }
-        Ok(())
+    /// The ids of one source, without the values that [`NamedCapture::ids`] refuses.
+    pub(super) fn valid_ids<'a>(&self, source: &IdSource, asked: &Asked<'a>) -> Vec<Cow<'a, str>> {
+        let values = source.values(asked, &self.name).unwrap_or_default();
+        values
+            .into_iter()
+            .filter_map(|value| self.name_of(value).ok())
+            .collect()
     }
 
     /// The error says what is wrong with the value.

@@ -8,9 +8,9 @@ use std::collections::BTreeSet;
 
 use super::claims::deny;
 use super::host::Host;
+use super::ids::Ids;
 use super::path_from::{PathFrom, read_query};
 use super::request::{Asked, Request, split_target};
-use super::template::NoNames;
 use super::{Rule, RuleSet};
 use crate::base::Reason;
 use crate::base::field::same_variable;
@@ -173,11 +173,11 @@ impl Rule {
         let own = self.fences.iter().filter(|fence| fence.path_from.is_none());
         let claimed: BTreeSet<&str> = scratch.claims().map(|claim| claim.resource).collect();
         for fence in own {
-            let names = fence.resource.names(place, &scratch.destination, self.fold_case);
-            let names = names.map_err(|why| match why {
-                NoNames::Part((reason, _)) => deny(reason, UNNAMED, Some(self)),
-                NoNames::Capture => deny(Reason::BadRequest, UNNAMED, Some(self)),
-            })?;
+            let template = &fence.resource;
+            let ids = Ids::of(template.captures(), place)
+                .map_err(|_| deny(Reason::BadRequest, UNNAMED, Some(self)))?;
+            let names = template.names(&ids, place, &scratch.destination, self.fold_case);
+            let names = names.map_err(|(reason, _)| deny(reason, UNNAMED, Some(self)))?;
             if !names.iter().all(|name| claimed.contains(&**name)) {
                 let detail = "the Destination names a resource that the request has no token for";
                 return Err(deny(Reason::UnmatchedWrite, detail, Some(self)));

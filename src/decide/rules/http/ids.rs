@@ -34,13 +34,32 @@ pub(super) struct Combination<'i> {
 impl<'a> Ids<'a> {
     /// A write needs a value for each capture. A read that lacks one has no combination.
     pub(super) fn of(captures: &[NamedCapture], asked: &Asked<'a>) -> Result<Ids<'a>, InvalidValue> {
+        Ids::combine(captures, |capture| match capture.ids(asked)? {
+            ids if ids.is_empty() && asked.write => Err(capture.lack(asked)),
+            ids => Ok(ids),
+        })
+    }
+
+    /// The same without the values that are no ids. It fails only for too many combinations.
+    pub(super) fn valid(captures: &[NamedCapture], asked: &Asked<'a>) -> Result<Ids<'a>, InvalidValue> {
+        let ids_of = |capture: &NamedCapture| {
+            capture
+                .sources
+                .iter()
+                .flat_map(|source| capture.valid_ids(source, asked))
+                .collect()
+        };
+        Ids::combine(captures, |capture| Ok(ids_of(capture)))
+    }
+
+    fn combine(
+        captures: &[NamedCapture],
+        ids_of: impl Fn(&NamedCapture) -> Result<Vec<Cow<'a, str>>, InvalidValue>,
+    ) -> Result<Ids<'a>, InvalidValue> {
         let mut columns = SmallVec::<[Column<'a>; 1]>::new();
         let mut count = 1;
         for capture in captures {
-            let ids = capture.ids(asked)?;
-            if ids.is_empty() && asked.write {
-                return Err(capture.lack(asked));
-            }
+            let ids = ids_of(capture)?;
             let mut earlier = captures.iter().zip(&columns);
             let partner =
                 earlier.find(|(other, column)| capture.pairs_with(other) && column.ids.len() == ids.len());

@@ -92,9 +92,15 @@ impl RuleSet {
         scratch.claims.clear();
         let taken = self.try_extract(request, content, scratch);
         Taken {
-            write: taken.map_or_else(|_| self.may_write(request.method), |taken| taken.write),
+            write: taken.map_or_else(|_| self.could_write(request), |taken| taken.write),
             rule: self.conclude(taken.map(|taken| taken.rule), scratch),
         }
+    }
+
+    /// For a request whose rule is not known.
+    #[cold]
+    fn could_write(&self, request: &Request<'_>) -> bool {
+        self.may_write(request.method) || SpecialFields::of(request.fields).method_override
     }
 
     /// Notes the objection that has ended the extraction. Returns the rule that the verdict belongs to.
@@ -152,16 +158,17 @@ impl RuleSet {
         special: &SpecialFields<'_>,
         scratch: &mut Scratch,
     ) -> Result<Taken<'_>, Objection> {
-        let rule = match self.find(asked, &scratch.segments) {
-            Ok(found) => found,
+        let (rule, write) = match self.find(asked, &scratch.segments) {
+            Ok(found) => (found, found.map_or(asked.write, |rule| rule.writes(asked))),
             Err(worded) => {
                 let objection = scratch.claims.note_words(*worded);
                 let observer = objection.observer().ok_or(objection)?;
                 scratch.claims.object(objection);
-                Some(&self.rules[observer])
+                // The rule may not be meant for this request, so it can't make it a read.
+                let rule = &self.rules[observer];
+                (Some(rule), asked.write || rule.writes(asked))
             }
         };
-        let write = rule.map_or(asked.write, |rule| rule.writes(asked));
         let under_rule;
         let asked = if write == asked.write {
             asked

@@ -170,9 +170,7 @@ impl Rules for RuleSet {
     }
 
     fn is_stricter_than(&self, before: &Self) -> bool {
-        self.compare(before).is_stricter
-            || super::changes_locks(self, before)
-            || !self.own_safe_methods().eq(before.own_safe_methods())
+        self.compare(before).is_stricter || super::changes_locks(self, before) || !self.has_reads_of(before)
     }
 }
 

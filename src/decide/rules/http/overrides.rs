@@ -16,7 +16,7 @@ use crate::base::Reason;
 use crate::base::field::{Override, overridden_by};
 use crate::decide::rules::verdict::{Fault, Objection, Worded};
 use crate::decide::rules::{AnyRule, Mode, Scratch};
-use crate::wire::body::{Format, Selector, Value};
+use crate::wire::body::{Body, Format, Selector, Value};
 
 impl RuleSet {
     /// False if [`RuleSet::take_overrides`] has nothing to do.
@@ -35,7 +35,13 @@ impl RuleSet {
         special: &SpecialFields<'_>,
         scratch: &mut Scratch,
     ) -> Result<Taken<'r>, Objection> {
-        for method in self.other_methods(taken.rule, asked, scratch) {
+        let methods = self.other_methods(taken.rule, asked, scratch);
+        // The refusal tells `hold`, and the other method may be unreadable.
+        taken.write |= scratch
+            .claims
+            .objection()
+            .is_some_and(|objection| objection.reason() == Reason::MethodOverride);
+        for method in methods {
             let request = Request {
                 method: &method,
                 ..asked.request
@@ -69,13 +75,16 @@ impl RuleSet {
         methods
     }
 
-    /// A rule that reads forms, and fits the head. For a POST its methods don't count, because `_method` may name one.
+    /// A rule that fits the head, and reads forms or takes a form's POST for a read. For a POST its methods don't count, because `_method` may name one.
     fn rule_with_form(&self, found: Option<&Rule>, asked: &Asked<'_>, segments: &Segments) -> Option<&Rule> {
         if !self.former.http.reads_forms {
             return None;
         }
         let tried = &self.rules[..found.map_or(self.rules.len(), |rule| rule.index + 1)];
-        let fitting = tried.iter().filter(|rule| rule.reads_form()).filter(|rule| {
+        let is_posted_form =
+            asked.request.method == "POST" && Body::is_labelled_as_form(asked.request.fields);
+        let minds_forms = |rule: &&Rule| rule.reads_form() || is_posted_form && rule.reads_by_post();
+        let fitting = tried.iter().filter(minds_forms).filter(|rule| {
             let head_fits = match rule.try_on(asked, segments) {
                 Tried::OtherMethod => {
                     asked.request.method == "POST"

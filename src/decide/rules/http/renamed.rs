@@ -7,10 +7,10 @@ use std::collections::HashMap;
 
 use super::claims::deny;
 use super::content::Content;
+use super::ids::Ids;
 use super::path::{self, Segments};
 use super::request::{Asked, Request};
 use super::special_fields::SpecialFields;
-use super::template::NoNames;
 use super::{Paths, Rule, RuleSet};
 use crate::base::{Reason, Token};
 use crate::decide::rules::Scratch;
@@ -47,7 +47,28 @@ impl RuleSet {
                 .claims
                 .add_former(rule, asked.write, &asked.request.from, &then);
         }
+        let spelled = self.other_spellings(scratch);
+        scratch
+            .claims
+            .add_former(rule, asked.write, &asked.request.from, &spelled);
         Ok(())
+    }
+
+    /// Claims for the marks that the ids in the scratch have got before they had a type.
+    fn other_spellings(&self, scratch: &Scratch) -> Vec<FormerClaim> {
+        let spellings = self.former.spellings.read();
+        let mut claims = Vec::new();
+        for claim in scratch.claims.enforced() {
+            let names = spellings.get(claim.resource).into_iter().flatten();
+            claims.extend(names.map(|name| FormerClaim {
+                resource: name.clone(),
+                token: claim.token,
+                fence: claim.fence,
+                format: claim.format,
+                max_step: claim.max_step,
+            }));
+        }
+        claims
     }
 
     /// Adds the names from earlier rules with another `s3`, which saw another path in the request. The scratch has all
@@ -100,14 +121,14 @@ impl RuleSet {
         field: Option<&str>,
         claims: &mut Vec<FormerClaim>,
     ) -> Result<(), UnknownNames> {
-        let found = match self
-            .find(asked, segments)
-            .map_err(|worded| worded.objection.fault)
-        {
+        let found = self.find(asked, segments);
+        let found = match found.map_err(|worded| (worded.objection.fault, worded.objection.rule)) {
             Ok(found) => found,
-            Err(Fault::NeedsBody) => return Err(UnknownNames::NeedsBody),
-            // These rules have refused such a request, so it had no name.
-            Err(Fault::Invalid(..)) if !matches!(asked.content, Content::OverLimit) => None,
+            Err((Fault::NeedsBody, _)) => return Err(UnknownNames::NeedsBody),
+            // That rule has refused such a request. The ids that it can read still have their marks under its names.
+            Err((Fault::Invalid(..), Some(index))) if !matches!(asked.content, Content::OverLimit) => {
+                self.rules.get(index)
+            }
             // A listing of S3 can span several of the earlier resources.
             Err(_) if !asked.write && segments.tail.is_some() => None,
             Err(_) => return Err(UnknownNames::Ambiguous),
@@ -121,9 +142,11 @@ impl RuleSet {
         let fences = rule.fences.iter().enumerate();
         let fences = fences.filter(|(_, fence)| fence.path_from.as_deref() == field);
         for (index, fence) in fences {
-            let names = match fence.resource.names(asked, segments, rule.fold_case) {
+            let template = &fence.resource;
+            let ids = Ids::valid(template.captures(), asked).map_err(|_| UnknownNames::Ambiguous)?;
+            let names = match template.names(&ids, asked, segments, rule.fold_case) {
                 Ok(names) => names,
-                Err(NoNames::Part((Reason::AmbiguousPath, _))) if asked.write || segments.tail.is_none() => {
+                Err((Reason::AmbiguousPath, _)) if asked.write || segments.tail.is_none() => {
                     return Err(UnknownNames::Ambiguous);
                 }
                 // The name needs a field that clients don't have to send any more.
@@ -159,7 +182,10 @@ impl Rule {
     /// The token for each name of the first fence. Other objects of the request can have others.
     fn tokens_by_name(&self, asked: &Asked<'_>, scratch: &Scratch) -> Option<Vec<Option<Token>>> {
         let template = &self.fences.first()?.resource;
-        let names = template.names(asked, &scratch.segments, self.fold_case).ok()?;
+        let ids = Ids::of(template.captures(), asked).ok()?;
+        let names = template
+            .names(&ids, asked, &scratch.segments, self.fold_case)
+            .ok()?;
         let chosen: HashMap<_, _> = scratch
             .claims()
             .map(|claim| (claim.resource, claim.token))

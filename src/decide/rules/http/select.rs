@@ -26,7 +26,13 @@ pub(super) fn check_readable(body: &Body<'_>, formats: &[Format]) -> Result<(), 
         }
     }
     let causes = causes.join("; and ");
-    Err(InvalidValue(format!("the rule can't read the body {causes}")))
+    let hint = match formats {
+        [Format::Form] => "; if the rule's fields are only in the URL, write query in place of form",
+        _ => "",
+    };
+    Err(InvalidValue(format!(
+        "the rule can't read the body {causes}{hint}"
+    )))
 }
 
 impl<'a> Asked<'a> {

@@ -40,13 +40,6 @@ enum Part {
     Query(Box<str>),
 }
 
-/// Why the names of a request are not known.
-pub(super) enum NoNames {
-    /// A named capture has no valid id.
-    Capture,
-    Part(Unnamed),
-}
-
 impl Template {
     /// Reads a template for the captures of `pattern`.
     ///
@@ -108,11 +101,18 @@ impl Template {
             Part::Capture(_) | Part::Named(_) | Part::Header(_) | Part::Query(_) => ShapePart::Any,
         });
         let mut shape = Shape::new(&self.text, parts);
-        shape.has_type = self.parts.iter().any(|part| match part {
-            Part::Capture(capture) => capture.id_type.is_some(),
-            Part::Named(index) => self.captures[*index].id_type.is_some(),
-            Part::Text(_) | Part::Host | Part::Header(_) | Part::Query(_) => false,
+        let in_path = self.parts.iter().filter_map(|part| match part {
+            Part::Capture(capture) => Some((&capture.name, capture.id_type)),
+            _ => None,
         });
+        let named = self
+            .captures
+            .iter()
+            .map(|capture| (&capture.name, capture.id_type));
+        let typed = in_path
+            .chain(named)
+            .filter_map(|(name, id_type)| Some((name.clone(), id_type?)));
+        shape.types = typed.collect();
         shape
     }
 
@@ -148,19 +148,16 @@ impl Template {
     /// All names that the request has. Each allocates, so this is not for a request's usual way.
     pub(super) fn names(
         &self,
+        ids: &Ids<'_>,
         asked: &Asked<'_>,
         segments: &Segments,
         fold_case: bool,
-    ) -> Result<Vec<String>, NoNames> {
+    ) -> Result<Vec<String>, Unnamed> {
         let mut names = Vec::new();
-        for ids in Ids::of(&self.captures, asked)
-            .map_err(|_| NoNames::Capture)?
-            .combinations()
-        {
+        for ids in ids.combinations() {
             for reading in self.readings(asked) {
                 let mut name = String::new();
-                let filled = self.fill(&reading, (segments, ids), fold_case, &mut name);
-                filled.map_err(NoNames::Part)?;
+                self.fill(&reading, (segments, ids), fold_case, &mut name)?;
                 names.push(name);
             }
         }
@@ -198,6 +195,10 @@ impl Template {
         }
         if fold_case {
             fold(into, start);
+            if segments.keeps_slashes {
+                let name = into[start..].replace("%2f", "%2F");
+                into.replace_range(start.., &name);
+            }
         }
         Ok(())
     }

@@ -130,9 +130,7 @@ impl Rule {
         captures.dedup();
         for capture in captures {
             for source in &capture.sources {
-                let mut ids = Vec::new();
-                // The decision names a value that is refused.
-                let _invalid = capture.add_ids(source, asked, &mut ids);
+                let ids = capture.valid_ids(source, asked);
                 lines.extend(
                     ids.iter()
                         .map(|id| format!("{id}, from {}", source.description())),

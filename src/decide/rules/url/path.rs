@@ -49,6 +49,8 @@ pub(crate) struct Segments {
     pub(crate) tail: Option<Tail>,
     /// The places in `text` of the characters that were percent-encoded without need.
     pub(crate) escaped: Vec<usize>,
+    /// `%2F` is a character of its segment.
+    pub(crate) keeps_slashes: bool,
     /// It is a bucket and a key of S3.
     pub(crate) is_key: bool,
     pub(crate) backslashes: Backslashes,

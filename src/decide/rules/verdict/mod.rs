@@ -63,12 +63,10 @@ impl Extracted<'_> {
         !self.write && self.token == Ok(None) && !self.locks.has_list()
     }
 
-    /// Whether `required` decides about it. A write that is refused for its token gets that reason.
+    /// Whether `required` decides about it. A request that is refused for its token gets that reason.
     fn needs_lock_name(&self) -> bool {
-        self.write
-            && self
-                .token
-                .is_ok_and(|token| token.is_some() || self.rule.missing != Missing::Deny)
+        self.token
+            .is_ok_and(|token| token.is_some() || self.rule.missing != Missing::Deny)
     }
 }
 
@@ -278,11 +276,10 @@ impl Claims {
             return self.add_named(claim, is_former, false, start);
         }
         let resource = &self.resources.names()[start..];
-        if claim.locks.names_none() {
-            return match claim.locks.guards.is_required_for(resource) && claim.needs_lock_name() {
-                true => self.add_foreign_write(claim, start),
-                false => self.add_named(claim, is_former, false, start),
-            };
+        if claim.locks.names_none()
+            && !(claim.locks.guards.is_required_for(resource) && claim.needs_lock_name())
+        {
+            return self.add_named(claim, is_former, false, start);
         }
         match claim.locks.choose(resource, claim.token, claim.format) {
             Choice::Token(token) if claim.write || token != Ok(None) => {

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 
 use super::effect;
 use super::head::Head;
+use crate::base::field::{Override, overridden_by};
 use crate::base::percent;
 use crate::hold::verdict::{Effect, Event};
 use crate::hold::via::Port;
@@ -47,7 +48,9 @@ impl WritingReads {
 impl Assumption {
     pub(super) fn of(head: &Head, port: &Port) -> Assumption {
         let by_method = Access::of(head.describe().1);
-        let is_write = by_method == Access::Write || port.reporter.writing_reads.include(port.id.way, head);
+        let is_write = by_method == Access::Write
+            || names_other_method(head)
+            || port.reporter.writing_reads.include(port.id.way, head);
         let otherwise = (!is_write).then(|| {
             let path = percent::decoded(head.path()).unwrap_or_default();
             let place = WritingRead {
@@ -75,6 +78,14 @@ impl Assumption {
             (Access::Read, Some(_)) | (Access::Write, None) => None,
         }
     }
+}
+
+/// The gate refuses such a request, or judges it under that method too.
+fn names_other_method(head: &Head) -> bool {
+    let query = head.target().split_once('?').map_or("", |(_, query)| query);
+    head.fields()
+        .any(|(name, _)| overridden_by(name) == Some(Override::Method))
+        || query.split('&').any(|field| field.starts_with("_method="))
 }
 
 const KNOWN_MAX: usize = 64;

@@ -111,10 +111,7 @@ fn report_fencing(head: &Head, status: u16, session: &Session<'_, Note>) {
 /// Only an answer of the gate's rules can say whether the request is a write.
 fn report_access(head: &Head, session: &Session<'_, Note>) {
     let told = head.field(ACCESS_FIELD).and_then(Access::named);
-    if head
-        .field(FENCING_FIELD)
-        .or(head.field("fencegate-reason"))
-        .is_some()
+    if (told.is_some() || head.field(FENCING_FIELD).is_some())
         && let Some(Some(assumption)) = session.first_note(|note| note.assumption.take())
         && let Some(correction) = assumption.correct(told, session.port)
     {

@@ -168,6 +168,10 @@ impl<'a, S: ClientSide> Client<'a, S> {
         let Workspace { outbox, scratch, .. } = &mut *self.space;
         let login = awaited.login.as_ref();
         let judged = match limit {
+            // The body may have taken long. Meanwhile a newer holder may have written under other names.
+            _ if self.gate.sessions.is_overruled() => {
+                Err(incoming.refuse(Answer::new(Reason::Draining, RELOADED), plan.rule))
+            }
             Some(limit) => incoming.judge_over_limit(limit, login, scratch),
             None => incoming.judge_body(
                 &payload(&outbox.filled()[awaited.body_at..], head.framing),
@@ -184,3 +188,5 @@ impl<'a, S: ClientSide> Client<'a, S> {
         Ok(())
     }
 }
+
+const RELOADED: &str = "a reload has changed the rules while the body was arriving; send the request again";

@@ -18,7 +18,7 @@ use crate::decide::rules::{Rule, Scratch};
 use crate::gate::LoginFailure;
 use crate::gate::admission::{self, Refusal, asks_of};
 use crate::observe::{CutReason, events};
-use crate::wire::report::ACCESS_FIELD;
+use crate::wire::report::{ACCESS_FIELD, Access};
 
 /// A request that is refused, and what is known of it.
 pub(super) struct RefusedRequest<'a> {
@@ -142,7 +142,8 @@ impl<'a, S: ClientSide> Client<'a, S> {
         if let Some(lock) = stale.and_then(|resource| gate.settings.rules.former.guards.name_of(&resource)) {
             reply.fields.push(("Fencegate-Lock", encoded(&lock)));
         }
-        let access = facts.and_then(|facts| facts.access);
+        let of_hold = facts.filter(|facts| facts.fencing.is_some());
+        let access = of_hold.map(|facts| Access::of(facts.write));
         reply
             .fields
             .extend(access.map(|access| (ACCESS_FIELD, access.word().into())));

@@ -114,7 +114,7 @@ fn warn_of_own_methods(reader: &mut Reader, keys: &HttpKeys, (read, rules): (&[R
     for ((read, rule), earlier) in all.filter(|((_, rule), _)| rule.own_safe_methods().is_some()) {
         let is_safe = |method| rule.is_safe(method, |_| true);
         let mut warn = |message: &str| reader.warn_at_key(&read.keys.places, "safe_methods", message);
-        if !is_safe("GET") && reads_pass {
+        if !is_safe("GET") && reads_pass && read.keys.r#match.path.is_some() {
             warn(OTHER_SPELLINGS);
         }
         if !is_safe("GET") && is_safe("HEAD") {

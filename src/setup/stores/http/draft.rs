@@ -133,7 +133,7 @@ async fn add_listener(draft: &mut Draft, folders: &[Location<'_>]) -> io::Result
 /// No read of `init` can show whether these hold.
 fn note_assumptions(draft: &mut Draft, store: &str) {
     draft.steps.risk(format!(
-        "{store}: the gate assumes that a read changes nothing. If a GET can write there, take it out of safe_methods."
+        "{store}: the gate assumes that a read changes nothing. If a GET can write there, give the listener safe_methods: []."
     ));
     draft.steps.risk(format!(
         "{store}: with upstream.host, a client that follows addresses in bodies, as from a WSDL, leaves the gate. It needs --catch."

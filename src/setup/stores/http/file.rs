@@ -5,6 +5,7 @@ use hyper::Response;
 
 use super::account;
 use super::demands::{Demand, is_denied, policy_in, policy_of};
+use crate::base::Reason;
 use crate::base::percent::encoded;
 use crate::clients::http::{Head, Login, field, is_of_s3, refusal_in, s3_code};
 use crate::clients::{ClientError, Rejection, in_time};
@@ -21,6 +22,8 @@ pub(super) struct File<'p> {
     pub is_claimed: bool,
     /// What the bucket's policy demands of a write.
     pub demand: Demand,
+    /// The token of the first write, for a listener at which a GET needs one too.
+    token: Option<Token>,
 }
 
 /// The store's answer. A refusal of the gate is an error.
@@ -35,6 +38,7 @@ impl<'p> File<'p> {
             versions: Vec::new(),
             is_claimed: place.is_exact(),
             demand: Demand::default(),
+            token: None,
         }
     }
 
@@ -43,6 +47,7 @@ impl<'p> File<'p> {
         let Place {
             gates, name, subject, ..
         } = self.place;
+        self.token = Some(token.clone());
         let plain = self.put(&gates[0], token, name).await?;
         if !is_denied(&plain) {
             return Ok(plain);
@@ -118,7 +123,27 @@ impl<'p> File<'p> {
         Ok(())
     }
 
+    /// A read goes without a token, unless the gate takes it for a write.
     pub async fn request(
+        &mut self,
+        gate: &Gate,
+        token: Option<&Token>,
+        method: &str,
+        target: &str,
+        body: &str,
+    ) -> Answered {
+        match (
+            self.request_once(gate, token, method, target, body).await,
+            self.token.clone(),
+        ) {
+            (Err(error), Some(own)) if token.is_none() && error.reason() == Some(Reason::MissingToken) => {
+                self.request_once(gate, Some(&own), method, target, body).await
+            }
+            (answered, _) => answered,
+        }
+    }
+
+    async fn request_once(
         &mut self,
         gate: &Gate,
         token: Option<&Token>,

@@ -1,0 +1,49 @@
+//! Finds the marks that an id has under other spellings, when a rule gives that id a type.
+//!
+//! A rename compares a request under the name that the earlier rules give this very request. But the mark of order 7 may
+//! stand under `order/007`, while the request says `7`. So the stored names are searched once, and each request for
+//! `order/7` is then compared under these too.
+
+use std::collections::{HashMap, HashSet};
+
+use super::succession::One;
+use crate::decide::rules::Rename;
+use crate::marks::ledger::{Ledger, StoreError};
+
+/// Gives each listener the other spellings of its resources. It reads the ledger only during such a rename.
+pub(super) fn note_spellings(listeners: &[One], ledger: &dyn Ledger) -> Result<(), StoreError> {
+    for one in listeners {
+        let renames = one.settings.renamed_fences(None).into_iter();
+        let mut spellings = HashMap::new();
+        for rename in renames.filter(Rename::adds_type).collect::<HashSet<_>>() {
+            add_spellings(&rename, ledger, &mut spellings)?;
+        }
+        one.settings.set_spellings(spellings);
+    }
+    Ok(())
+}
+
+fn add_spellings(
+    rename: &Rename,
+    ledger: &dyn Ledger,
+    spellings: &mut HashMap<String, Vec<String>>,
+) -> Result<(), StoreError> {
+    let mut after = None;
+    loop {
+        let page = ledger.scan(rename.from.pattern.prefix(), after.as_deref(), PAGE_NAMES)?;
+        let Some((last, _)) = page.last() else {
+            return Ok(());
+        };
+        after = Some(last.clone());
+        for (old, _) in page {
+            if let Some(new) = rename.name_with_types(&old) {
+                let known = spellings.entry(new).or_default();
+                if !known.contains(&old) {
+                    known.push(old);
+                }
+            }
+        }
+    }
+}
+
+const PAGE_NAMES: usize = 1000;
