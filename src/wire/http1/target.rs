@@ -75,7 +75,7 @@ fn is_name_byte(b: u8) -> bool {
 /// Whether `text` is empty, or a colon and a port number.
 fn is_port(text: &str) -> bool {
     text.strip_prefix(':').map_or(text.is_empty(), |digits| {
-        digits.len() <= 5 && digits.bytes().all(|b| b.is_ascii_digit()) && digits.parse::<u16>().is_ok()
+        digits.len() <= 5 && !digits.starts_with('+') && digits.parse::<u16>().is_ok()
     })
 }
 

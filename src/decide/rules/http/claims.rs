@@ -31,22 +31,36 @@ impl Rule {
             write: asked.write,
             from: &asked.request.from,
         };
-        let claim_one = |ids: Combination<'_>, claims: &mut Claims| {
-            for reading in fence.resource.readings(asked) {
-                claims.claim(&claim, |name| {
-                    let filled = fence.resource.fill(&reading, (path, ids), self.fold_case, name);
-                    filled.map_err(|(reason, detail)| Fault::Unreadable(reason, unnamed.unwrap_or(detail)))
-                });
-            }
-        };
         let captures = fence.resource.captures();
         if captures.is_empty() {
-            claim_one(Combination::EMPTY, claims);
-        } else if !claim.is_plain_read() {
-            match Ids::of(captures, asked) {
-                Ok(ids) => ids.combinations().for_each(|ids| claim_one(ids, claims)),
-                Err(invalid) => claims.object_in_words(*self.unreadable(invalid)),
-            }
+            return self.claim_name(&claim, (asked, path, Combination::EMPTY), unnamed, claims);
+        }
+        if claim.is_plain_read() {
+            return;
+        }
+        match Ids::of(captures, asked) {
+            Ok(ids) => ids
+                .combinations()
+                .for_each(|ids| self.claim_name(&claim, (asked, path, ids), unnamed, claims)),
+            Err(invalid) => claims.object_in_words(*self.unreadable(invalid)),
+        }
+    }
+
+    /// Claims the resource of one combination of ids, under each reading of the query.
+    #[inline(always)] // a call costs the usual request more than the work
+    fn claim_name(
+        &self,
+        claim: &Extracted<'_>,
+        (asked, path, ids): (&Asked<'_>, &Segments, Combination<'_>),
+        unnamed: Option<&'static str>,
+        claims: &mut Claims,
+    ) {
+        let template = &self.fences[claim.fence].resource;
+        for plus in template.plus_readings(asked) {
+            claims.claim(claim, |name| {
+                let filled = template.fill(asked, (path, ids, *plus), self.fold_case, name);
+                filled.map_err(|(reason, detail)| Fault::Unreadable(reason, unnamed.unwrap_or(detail)))
+            });
         }
     }
 

@@ -10,7 +10,6 @@ use super::content::Content;
 use super::find::Taken;
 use super::overrides::refuse_header;
 use super::path::{self, Tail};
-use super::query::Plus;
 use super::request::{Asked, Request, Tried, split_target};
 use super::special_fields::SpecialFields;
 use super::{Rule, RuleSet};
@@ -277,7 +276,6 @@ impl RuleSet {
             write,
             content,
             query,
-            plus: Plus::Space,
             locks: Locks {
                 guards: &self.former.guards,
                 name: special.lock,

@@ -3,7 +3,6 @@
 use httparse::Header;
 
 use super::content::Content;
-use super::query::Plus;
 use crate::decide::rules::{Locks, Sender};
 
 /// The parts of a request that rules read.
@@ -33,8 +32,6 @@ pub(super) struct Asked<'a> {
     pub(super) content: Content<'a>,
     /// The query that follows this path.
     pub(super) query: Option<&'a str>,
-    /// How a `+` is read where the query names a resource.
-    pub(super) plus: Plus,
     pub(super) locks: Locks<'a>,
 }
 

@@ -136,13 +136,15 @@ impl Template {
         !self.parts.iter().any(reads_further)
     }
 
-    /// The request with each reading of its query that can give another name.
+    /// Each way to read a `+` in the query that can give another name.
     #[inline]
-    pub(super) fn readings<'a>(&self, asked: &Asked<'a>) -> impl Iterator<Item = Asked<'a>> + use<'a> {
+    pub(super) fn plus_readings(&self, asked: &Asked<'_>) -> &'static [Plus] {
         let has_two = asked.query.is_some_and(|query| query.contains('+'))
             && self.parts.iter().any(|part| matches!(part, Part::Query(_)));
-        let plus = Plus::Itself;
-        std::iter::once(*asked).chain(has_two.then_some(Asked { plus, ..*asked }))
+        match has_two {
+            true => &[Plus::Space, Plus::Itself],
+            false => &[Plus::Space],
+        }
     }
 
     /// All names that the request has. Each allocates, so this is not for a request's usual way.
@@ -155,9 +157,9 @@ impl Template {
     ) -> Result<Vec<String>, Unnamed> {
         let mut names = Vec::new();
         for ids in ids.combinations() {
-            for reading in self.readings(asked) {
+            for plus in self.plus_readings(asked) {
                 let mut name = String::new();
-                self.fill(&reading, (segments, ids), fold_case, &mut name)?;
+                self.fill(asked, (segments, ids, *plus), fold_case, &mut name)?;
                 names.push(name);
             }
         }
@@ -168,7 +170,7 @@ impl Template {
     pub(super) fn fill(
         &self,
         asked: &Asked<'_>,
-        (segments, ids): (&Segments, Combination<'_>),
+        (segments, ids, plus): (&Segments, Combination<'_>, Plus),
         fold_case: bool,
         into: &mut String,
     ) -> Result<(), Unnamed> {
@@ -188,9 +190,7 @@ impl Template {
                 Part::Named(index) => into.push_str(ids.id(*index).ok_or(bad("an id is missing"))?),
                 Part::Host => host(asked.request.host, fields)?.push(into),
                 Part::Header(name) => into.push_str(header_value(fields, name)?),
-                Part::Query(name) => {
-                    into.push_str(&query_value(asked.query.unwrap_or(""), name, asked.plus)?)
-                }
+                Part::Query(name) => into.push_str(&query_value(asked.query.unwrap_or(""), name, plus)?),
             }
         }
         if fold_case {

@@ -61,7 +61,7 @@ pub(super) struct Incoming<'a, 'r, 'h> {
 }
 
 impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
-    #[inline]
+    #[inline(always)] // otherwise each request copies the result
     pub(super) fn new(
         gate: &'a Gate,
         peer: &'h Peer,
@@ -88,6 +88,7 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     }
 
     /// Keeps what the log and the answer need when the head is gone.
+    #[inline]
     fn note_in(&self, space: &mut Workspace) {
         space.line.note(self.head.method, self.path);
         space.line.note_statement(self.head);
@@ -160,6 +161,7 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     }
 
     /// Whether the gate takes this kind of request, from any client.
+    #[inline]
     fn check_form(&self) -> Result<(), Answer> {
         refuse_upgrade(self.head, &self.gate.settings)?;
         if self.head.host.is_empty() && self.gate.settings.keys.s3.is_some() {
@@ -173,6 +175,7 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     }
 
     /// `None` if the request needs no login.
+    #[inline]
     fn log_in(&self, space: &mut Workspace) -> Result<Option<LoggedIn<'a>>, Unplanned<'a>> {
         if !self.gate.listener.access.checks_logins() {
             return Ok(None);
@@ -200,6 +203,7 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     }
 
     /// Begins the outbox with the head for the backend.
+    #[inline]
     fn write_head(&self, outbox: &mut Buf, buffer_max: usize) -> Result<(), Answer> {
         let settings = &self.gate.settings;
         let forwarded = Forwarded {
@@ -222,6 +226,7 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     }
 
     /// Whether the gate's secrets can be put on the head in the outbox. Returns the rewriter of a signed body.
+    #[inline]
     fn check_signable(
         &self,
         outbox: &mut Buf,

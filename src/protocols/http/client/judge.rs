@@ -23,7 +23,7 @@ use crate::wire::http1::{HeaderStorage, parse_request};
 impl<'a> Incoming<'a, '_, '_> {
     /// Acts on the verdict of the claims in the scratch. A question gets a report in place of a refusal. If a rule needs
     /// the body, the plan is only a first one.
-    #[inline]
+    #[inline(always)] // otherwise each request copies the result
     pub(super) fn judge(
         &self,
         judged: &Judged<'a, '_>,

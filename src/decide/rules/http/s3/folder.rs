@@ -2,6 +2,7 @@
 
 use super::super::ids::Combination;
 use super::super::path::Segments;
+use super::super::query::Plus;
 use super::super::request::{Asked, Tried};
 use super::super::{Rule, RuleSet};
 use crate::decide::rules::Action;
@@ -78,9 +79,12 @@ impl Rule {
         }
         let names = self.fences.iter().map(|fence| {
             let mut name = String::new();
-            let filled = fence
-                .resource
-                .fill(asked, (folder, Combination::EMPTY), self.fold_case, &mut name);
+            let filled = fence.resource.fill(
+                asked,
+                (folder, Combination::EMPTY, Plus::Space),
+                self.fold_case,
+                &mut name,
+            );
             filled.ok().map(|()| name)
         });
         names.collect()
