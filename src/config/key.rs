@@ -127,13 +127,15 @@ pub trait Section: Sized {
 ///         idle_timeout: Positive = "60s",           with a default
 ///         /// What the key means.
 ///         url: HttpUrl => "http://127.0.0.1:9000",  without one; the text is an example
-///         +AddedKeys,                               keys without a field here; their `add_to` gets the reader
 ///     }
 /// }
 /// ```
 ///
 /// With `= "limits" => Other {`, the section needs a method `fn check(self, &mut Reader) -> Option<Other>`.
 /// It checks whether the keys fit together, and makes the value that the program gets.
+///
+/// With `= "limits" + Added {`, the map also has the keys of the section `Added`, and the struct has no field for them. That
+/// section needs a method `fn add_to(self, &mut Reader)`.
 #[macro_export]
 macro_rules! section {
     ($(#[doc = $about:literal])+ $vis:vis struct $name:ident = $what:literal { $($keys:tt)+ }) => {
@@ -143,6 +145,10 @@ macro_rules! section {
     ($(#[doc = $about:literal])+ $vis:vis struct $name:ident = $what:literal => $made:ty { $($keys:tt)+ }) => {
         $crate::section!(@keys [$($about)+] [$vis] $name $what { $($keys)+ });
         $crate::section!(@kind $name [$made] keys reader { keys.check(reader) });
+    };
+    ($(#[doc = $about:literal])+ $vis:vis struct $name:ident = $what:literal + $added:ty { $($keys:tt)+ }) => {
+        $crate::section!(@struct [$($about)+] [$vis] $name $what [$added] { $($keys)+ });
+        $crate::section!(@kind $name [$name] keys _reader { Some(keys) });
     };
     (@kind $name:ident [$made:ty] $keys:ident $reader:ident $check:block) => {
         impl $crate::config::Kind for $name {
@@ -173,7 +179,20 @@ macro_rules! section {
             $key:ident: $kind:ty $(= $default:literal)? $(=> $example:literal)?,
         )+
         $(..$last:ident: $of_last:ty,)*
-        $(+$added:ty,)*
+    }) => {
+        $crate::section!(@struct [$($about)+] [$vis] $name $what [] {
+            $(..$first: $of_first,)*
+            $($(#[doc = $text])+ $key: $kind $(= $default)? $(=> $example)?,)+
+            $(..$last: $of_last,)*
+        });
+    };
+    (@struct [$($about:literal)+] [$vis:vis] $name:ident $what:literal [$($added:ty)?] {
+        $(..$first:ident: $of_first:ty,)*
+        $(
+            $(#[doc = $text:literal])+
+            $key:ident: $kind:ty $(= $default:literal)? $(=> $example:literal)?,
+        )+
+        $(..$last:ident: $of_last:ty,)*
     }) => {
         $(#[doc = $about])+
         #[derive(Clone, Debug)]
@@ -208,7 +227,7 @@ macro_rules! section {
                         None$(.or(Some($example)))?,
                     )),+],
                     $(<$of_last as $crate::config::Section>::keys(),)*
-                    $(<$added as $crate::config::Section>::keys(),)*
+                    $(<$added as $crate::config::Section>::keys(),)?
                 ]
                 .concat()
             }
@@ -221,7 +240,7 @@ macro_rules! section {
                 $(let $first = <$of_first as $crate::config::Section>::read_keys(reader, map);)*
                 $(let $key = reader.key::<$kind>(map, stringify!($key), None$(.or(Some($default)))?);)+
                 $(let $last = <$of_last as $crate::config::Section>::read_keys(reader, map);)*
-                $(<$added as $crate::config::Section>::read_keys(reader, map)?.add_to(reader);)*
+                $(<$added as $crate::config::Section>::read_keys(reader, map)?.add_to(reader);)?
                 Some($name {
                     places: map.places.clone(),
                     $($first: $first?,)*

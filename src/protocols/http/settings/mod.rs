@@ -114,7 +114,7 @@ impl Settings {
 
 section! {
     /// A listener that speaks HTTP/1.1 and HTTP/2.
-    pub struct HttpKeys = "a listener" {
+    pub struct HttpKeys = "a listener" + SpellingKeys {
         ..listener: ListenerKeys,
         /// The store that the requests go to.
         upstream: HttpUpstreamKeys,
@@ -144,7 +144,6 @@ section! {
         unmatched: UnmatchedKeys = "{}",
         /// The rules. The first rule that matches a request counts.
         rules: Optional<List<RuleKeys>> => "[{ name: orders, match: { path: \"/orders/{id:int}\" }, resource: \"orders/{id}\", token: { header: Fencing-Token } }]",
-        +SpellingKeys,
     }
 }
 
@@ -182,7 +181,7 @@ section! {
 
 section! {
     /// Limits for clients.
-    pub struct Limits = "limits" {
+    pub struct Limits = "limits" + BodyLimitKeys {
         /// How long the head of a request may take to arrive.
         header_timeout: Positive = "10s",
         /// How large the head of a request may be.
@@ -192,7 +191,6 @@ section! {
         idle_timeout: Positive = "60s",
         /// How many requests may wait for older writes at the same time.
         max_waiting: Count = "1024",
-        +BodyLimitKeys,
     }
 }
 
