@@ -2,7 +2,7 @@
 //! gates. The methods wait for the disk or for etcd.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
@@ -85,7 +85,7 @@ impl Naming {
             checked => checked?,
         }
         self.take_over(&stored)?;
-        let spellings = note_spellings(&self.config.listeners, ledger);
+        let spellings = note_spellings(&self.config, ledger);
         spellings.map_err(|error| MemoError::Unavailable(format!("{UNSEARCHED}: {error}")))?;
         self.note_new_names(&self.config);
         self.has_served = true;
@@ -119,7 +119,7 @@ impl Naming {
         let mut ask_other_gates = || {
             // A gate that stands by searches when its tenure begins.
             if keeper.is_owner() {
-                let spellings = note_spellings(&after.listeners, keeper.ledger());
+                let spellings = note_spellings(after, keeper.ledger());
                 spellings.map_err(|error| NotReloaded(format!("{UNSEARCHED}: {error}")))?;
             }
             let rollout = self.rollout.as_mut();
@@ -198,10 +198,14 @@ impl Naming {
         }
         let mut pause = Pause::new(PERIOD, PAUSE_MAX);
         let mut wait = PERIOD;
+        let mut next_search = Instant::now();
         loop {
             tokio::time::sleep(wait).await;
             let mut naming = Arc::clone(&naming).lock_owned().await;
             naming.rollout.iter_mut().for_each(Rollout::warn_of_older_gates);
+            if naming.rollout.is_some() && next_search <= Instant::now() {
+                (naming, next_search) = aside(naming, Naming::search_again).await;
+            }
             let Some(forget) = naming.unsaved.filter(|_| naming.current_keeper.get().is_owner()) else {
                 continue;
             };
@@ -214,6 +218,19 @@ impl Naming {
                 tracing::info!("the names of the resources are saved now");
             }
         }
+    }
+
+    /// Another active gate may still have the rules without a type, and make marks of other spellings. Returns the time
+    /// of the next search, so that searching takes only a small share of etcd's time.
+    fn search_again(&mut self) -> Instant {
+        let keeper = self.current_keeper.get();
+        let start = Instant::now();
+        if keeper.is_owner()
+            && let Err(error) = note_spellings(&self.config, keeper.ledger())
+        {
+            tracing::debug!(%error, "{UNSEARCHED}");
+        }
+        Instant::now() + start.elapsed() * SEARCH_PAUSE_FACTOR
     }
 
     /// Makes the first declaration. Rules that have served go on with their rename. Other rules may be a mistake, so they
@@ -285,5 +302,6 @@ pub(super) fn etcd_retry() -> Pause {
 }
 
 const UNSEARCHED: &str = "the marks can't be searched for other spellings of the ids that have a type now";
+const SEARCH_PAUSE_FACTOR: u32 = 20;
 const PERIOD: Duration = Duration::from_secs(2);
 const PAUSE_MAX: Duration = Duration::from_secs(20);

@@ -1,23 +1,27 @@
 //! Finds the marks that an id has under other spellings, when a rule gives that id a type.
 //!
 //! A rename compares a request under the name that the earlier rules give this very request. But the mark of order 7 may
-//! stand under `order/007`, while the request says `7`. So the stored names are searched once, and each request for
+//! stand under `order/007`, while the request says `7`. So the stored names are searched, and each request for
 //! `order/7` is then compared under these too.
 
 use std::collections::{HashMap, HashSet};
 
-use super::succession::One;
 use crate::decide::rules::Rename;
+use crate::gate::Config;
 use crate::marks::ledger::{Ledger, StoreError};
 
 /// Gives each listener the other spellings of its resources. It reads the ledger only during such a rename.
-pub(super) fn note_spellings(listeners: &[One], ledger: &dyn Ledger) -> Result<(), StoreError> {
-    for one in listeners {
+pub(super) fn note_spellings(config: &Config, ledger: &dyn Ledger) -> Result<(), StoreError> {
+    let confirming = config.locks.iter().filter(|service| service.confirm);
+    // The service refuses each old token there. And it would refuse the present one for another spelling's lock.
+    let is_confirmed = |name: &str| confirming.clone().any(|service| service.names.guard(name));
+    for one in &config.listeners {
         let renames = one.settings.renamed_fences(None).into_iter();
         let mut spellings = HashMap::new();
         for rename in renames.filter(Rename::adds_type).collect::<HashSet<_>>() {
             add_spellings(&rename, ledger, &mut spellings)?;
         }
+        spellings.retain(|new, _| !is_confirmed(new));
         one.settings.set_spellings(spellings);
     }
     Ok(())

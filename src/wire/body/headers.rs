@@ -51,6 +51,11 @@ impl<'a> ContentType<'a> {
         }
     }
 
+    pub(super) fn is_multipart(&self) -> bool {
+        let start = self.0.get(.."multipart/".len());
+        start.is_some_and(|start| start.eq_ignore_ascii_case(b"multipart/"))
+    }
+
     pub(super) fn charset(&self) -> Result<Option<&'a [u8]>, Unreadable> {
         let charsets = parameters(self.0).filter(|parameter| parameter.is("charset"));
         let mut names = charsets.map(|parameter| parameter.value);

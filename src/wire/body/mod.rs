@@ -25,6 +25,7 @@ mod xml;
 use std::cell::OnceCell;
 
 use httparse::Header;
+use memchr::memmem;
 
 use self::charset::{Charset, Label};
 use self::evaluate::Evaluator;
@@ -74,7 +75,23 @@ impl<'a> Body<'a> {
 
     /// Whether a store may read the body of a request with these header fields as a form.
     pub(crate) fn is_labelled_as_form(fields: &[Header<'_>]) -> bool {
-        ContentType::of(fields).map_or(true, |content_type| content_type.kind() != MediaKind::Other)
+        ContentType::of(fields).map_or(true, |label| {
+            label.kind() != MediaKind::Other || label.is_multipart()
+        })
+    }
+
+    /// Whether this is a multipart body that we don't read as a form, and that has this word. Rack finds fields in each
+    /// kind of multipart, and even without a boundary.
+    pub(crate) fn may_hide_part(&self, name: &str) -> bool {
+        let is_multipart = ContentType::of(self.fields).map_or(true, |label| label.is_multipart());
+        let begins_word = |at: usize| {
+            self.bytes[..at]
+                .last()
+                .is_none_or(|byte| !byte.is_ascii_alphanumeric())
+        };
+        is_multipart
+            && self.read_as(Format::Form).is_err()
+            && memmem::find_iter(self.bytes, name).any(begins_word)
     }
 
     /// Whether this format reads the body. Each format reads an empty body, which has no values.

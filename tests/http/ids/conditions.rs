@@ -41,6 +41,22 @@ fn a_form_cannot_turn_a_read_by_post_into_a_write() {
             .is(status, reason);
         gate.send(post("/o/7", FORM, r#"{"q":"a"}"#)).is_ok();
         gate.send(post("/o/7", JSON, " ".repeat(2_000_000))).is_ok();
+        let part = |name| {
+            format!("--b\r\nContent-Disposition: form-data; name=\"{name}\"\r\n\r\nDELETE\r\n--b--\r\n")
+        };
+        for (kind, body) in [
+            ("multipart/mixed; boundary=b", part("_method")),
+            ("multipart/related; boundary=b", part("_method")),
+            ("multipart/form-data", "_method=DELETE".into()),
+        ] {
+            gate.send(post("/o/7", kind, body)).is(400, "method-override");
+        }
+        gate.send(post(
+            "/o/7",
+            "multipart/related; boundary=b",
+            part("payment_method"),
+        ))
+        .is_ok();
     }
 }
 
@@ -166,6 +182,16 @@ fn the_rule_says_what_a_read_only_client_may_send() {
     let login = "Bearer a-long-enough-secret-of-the-viewer";
     observer
         .send(unreadable.field("Authorization", login))
+        .is(403, "not-allowed");
+    let by_post = observing.replace(", json: { $.method: get }", "");
+    let (_third, observer) = start_with(
+        Setup::rules(&by_post)
+            .listener(&clients)
+            .listener("limits: { max_body_bytes: 10 }"),
+    );
+    let too_large = post("/rpc", FORM, "_method=DELETE");
+    observer
+        .send(too_large.field("Authorization", login))
         .is(403, "not-allowed");
     // No body is awaited before the login.
     let head = "POST /rpc HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 9\r\n\r\n";

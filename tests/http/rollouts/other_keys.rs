@@ -1,9 +1,11 @@
 //! Active gates also compare the keys outside of their rules.
 
+use std::process::Command;
+
 use serde_json::Value;
 
 use super::{Stage, name, renamed, says, wait_for_standby};
-use crate::harness::gate::{Conn, Gate, RULE, Reply, Setup, ask, put, start_with, wait_until};
+use crate::harness::gate::{Conn, Gate, RULE, Reply, Setup, ask, program, put, start_with, wait_until};
 use crate::harness::released::{Release, older_program};
 use crate::http::standby::wait_active;
 
@@ -201,6 +203,45 @@ fn a_gate_that_starts_with_a_new_type_finds_the_marks_of_other_spellings_in_etcd
         gate.send(put("/o/7", 33)).is(412, "stale-token");
         gate.send(put("/o/7", 34)).is_ok();
     }
+}
+
+#[test]
+fn a_gate_with_a_new_type_learns_of_marks_that_a_gate_without_it_makes_later() {
+    let rule = "
+      - { name: o, match: { path: '/o/{id}' }, resource: 'o/{id}', token: { header: Fencing-Token } }";
+    let stage = Stage::new();
+    let (mut typed, untyped) = (stage.ready(rule), stage.ready(rule));
+    typed.setup.rules = rule.replacen("{id}", "{id:int}", 1);
+    typed.reload();
+    untyped.send(put("/o/007", 34)).is_ok();
+    wait_until("the other spelling counts", || {
+        typed.send(put("/o/7", 33)).status == 412
+    });
+}
+
+#[test]
+fn under_confirm_the_lock_of_another_spelling_shuts_no_holder_out() {
+    let rule = "
+      - { name: o, match: { path: '/o/{id}' }, resource: 'o/{id}', token: { header: Fencing-Token } }";
+    let stage = Stage::new();
+    let (store, mut gate) = start_with(Setup::rules(rule));
+    gate.send(put("/o/007", 1)).is_ok();
+    let service = stage.etcd.endpoints()[0].replace("http://", "etcd://");
+    gate.setup.top.push(format!(
+        "locks: [{{ name: o, lock: 'o/{{id}}', resource: 'o/{{id}}', url: '{service}', confirm: true }}]"
+    ));
+    gate.setup.rules = rule.replacen("{id}", "{id:int}", 1);
+    gate.reload();
+    gate.send(put("/o/7", 1)).is(403, "unknown-token");
+    let via = format!("S=http://127.0.0.1:{}", gate.port);
+    let job = "curl -fsS -X PUT -d v $S/o/7";
+    let held = Command::new(program())
+        .args([
+            "hold", "--lock", &service, "--name", "o/7", "--via", &via, "--", "sh", "-c", job,
+        ])
+        .output();
+    says(&held.unwrap(), 0, &[]);
+    assert_eq!(store.journal().len(), 2);
 }
 
 #[test]

@@ -36,12 +36,8 @@ impl RuleSet {
         scratch: &mut Scratch,
     ) -> Result<Taken<'r>, Objection> {
         let methods = self.other_methods(taken.rule, asked, scratch);
-        // The refusal tells `hold`, and the other method may be unreadable.
-        taken.write |= scratch
-            .claims
-            .objection()
-            .is_some_and(|objection| objection.reason() == Reason::MethodOverride);
-        for method in methods {
+        taken.write |= methods.is_none();
+        for method in methods.unwrap_or_default() {
             let request = Request {
                 method: &method,
                 ..asked.request
@@ -57,22 +53,27 @@ impl RuleSet {
     }
 
     /// Objects to them unless the listener allows them. They are judged anyway, because the objection may come from a rule
-    /// that only observes.
-    fn other_methods(&self, found: Option<&Rule>, asked: &Asked<'_>, scratch: &mut Scratch) -> Vec<String> {
+    /// that only observes. `None` if the gate can't tell which they are.
+    fn other_methods(
+        &self,
+        found: Option<&Rule>,
+        asked: &Asked<'_>,
+        scratch: &mut Scratch,
+    ) -> Option<Vec<String>> {
         let is_allowed = self.former.http.allows_override;
         let form_rule = self.rule_with_form(found, asked, &scratch.segments);
         let minding = form_rule.or(found.filter(|rule| rule.spares(asked)));
         if minding.is_none() && !is_allowed {
-            return Vec::new();
+            return Some(Vec::new());
         }
-        let methods = read_methods(asked, form_rule).unwrap_or_else(|worded| {
-            scratch.claims.object_in_words(*worded);
-            Vec::new()
-        });
+        let methods = read_methods(asked, form_rule);
+        let methods = methods
+            .map_err(|worded| scratch.claims.object_in_words(*worded))
+            .ok()?;
         if !is_allowed && !methods.is_empty() {
             scratch.claims.object(refuse_field(IN_FIELD, minding));
         }
-        methods
+        Some(methods)
     }
 
     /// A rule that fits the head, and reads forms or takes a form's POST for a read. For a POST its methods don't count, because `_method` may name one.
@@ -100,13 +101,14 @@ impl RuleSet {
 
 /// The other methods that the request names, in capitals. The body counts only for a `form_rule`.
 fn read_methods(asked: &Asked<'_>, form_rule: Option<&Rule>) -> Result<Vec<String>, Box<Worded>> {
+    let unclear = || refuse_field(NO_METHOD, form_rule);
     let values = match (form_rule, asked.content) {
+        (Some(_), Content::Whole(body)) if body.may_hide_part(FIELD.as_str()) => return Err(unclear().into()),
         (Some(rule), Content::Unread) => return Err(Objection::new(Fault::NeedsBody, Some(rule)).into()),
         (Some(rule), Content::OverLimit) => return Err(rule.unreadable(InvalidValue(OVER_LIMIT.into()))),
         (Some(_), Content::Whole(_)) => asked.select(&FIELD, FIELD.as_str()),
         (Some(_), Content::Keys(_) | Content::InQuery) | (None, _) => asked.select_in_query(&FIELD, true),
     };
-    let unclear = || refuse_field(NO_METHOD, form_rule);
     let fields = asked.request.fields.iter();
     let in_head = fields
         .filter(|field| overridden_by(field.name) == Some(Override::Method))
