@@ -41,6 +41,9 @@ def class_items(path, item):
     for name, member in members.items():
         if inspect.isfunction(member):
             yield from function_items(f"{path}.{name}", member)
+        elif isinstance(member, (classmethod, staticmethod)):
+            yield f"{path}.{name} is a {type(member).__name__}"
+            yield from function_items(f"{path}.{name}", member.__func__)
         else:
             yield f"{path}.{name} = {member!r}"
 
