@@ -1,5 +1,6 @@
 //! A real cluster, and a gate with listeners for its nodes.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
 
@@ -92,8 +93,20 @@ impl Cluster {
         until(|| self.nodes.iter().all(|node| fits(&node.client().ask(command))));
     }
 
+    /// The epoch of each node, as the node `at` knows it.
+    fn epochs(&self, at: usize) -> BTreeMap<String, u64> {
+        let epoch = |line: &str| {
+            let words: Vec<&str> = line.split(' ').collect();
+            (words[0].to_owned(), words[6].parse().unwrap())
+        };
+        let nodes = self.nodes[at].client().ask("CLUSTER NODES");
+        nodes.trim().lines().map(epoch).collect()
+    }
+
     /// Begins to move a slot.
     pub fn open_slot(&self, slot: u16, from: usize, to: usize) {
+        // A new owner that hasn't heard of the highest epoch can lose the slot again. Then two nodes redirect to each other.
+        until(|| (1..self.nodes.len()).all(|at| self.epochs(at) == self.epochs(0)));
         self.tell(
             to,
             &format!("CLUSTER SETSLOT {slot} IMPORTING {}", self.ids[from]),
