@@ -64,6 +64,7 @@ jobs:
           - { suite: outages }
           - { suite: bad-days-10min, setup: --peers }
           - { suite: chaos-10min }
+          - { suite: chaos-batches }
           - { suite: fuzz-30s-each, setup: --demo, nightly: true }
           - { suite: beside-0.6.0 }
           - { suite: beside-0.8.0 }

@@ -80,7 +80,7 @@ class Gate(Daemon):
         """Returns when the gate handles signals, or has ended."""
         program = self._old if self._old and not self.is_old else self._program
         version = 1 if program == self._old else next(self._versions)
-        self._write(version, self._variants.for_old() if program == self._old else self._variants.for_start())
+        self._write(version, self._variants.plain() if program == self._old else self._variants.for_start())
         self._starts.append(Start(time.time(), program, version))
         self.command = self.host.command(program, "serve", "-c", str(self.file))
         await super().start()

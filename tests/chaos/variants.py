@@ -19,10 +19,6 @@ class Variants:
     def plain(self) -> list[Json]:
         return [listener for store in self._stores for listener in self._of(store)]
 
-    def for_old(self) -> list[Json]:
-        """The last release reads no bodies. It has no rule for a batch, and so refuses it."""
-        return [listener | {"rules": [rule for rule in listener["rules"] if "captures" not in rule]} for listener in self.plain()]
-
     def for_start(self) -> list[Json]:
         """With the first names: a gate stands by if it starts with names that the others don't know."""
         # A longer wait could hide a deliberate mistake.

@@ -96,7 +96,6 @@ class Http(Store):
     programs = ("nginx",)
     port = 8080
     scheme = "http"
-    batched = tuple(f"{ORDER}{number}" for number in (1, 2, 3))
 
     async def start_server(self) -> None:
         FOLDER.mkdir()
@@ -133,9 +132,7 @@ class Http(Store):
             {"name": label(claim), "match": {"path": f"/{label(claim)}"}} | fences(claim, {"header": "Fencing-Token"})
             for claim in self.claims
         ]
-        batch = {"name": "batch", "match": {"path": f"/{BATCH}{{_file}}"}, "resource": f"{ORDER}{{id}}"}
-        batch |= {"captures": {"id": {"json": "$.orders[*].id", "type": "int"}}, "token": {"header": "Fencing-Token"}}
-        return [self.listener(gate, [*rules, batch], response_timeout="5s")]
+        return [self.listener(gate, rules, response_timeout="5s")]
 
     def matching(self, data: str, scope: str) -> Json:
         return {"match": {"path": f"/{data}"}, "token": {"header": "Fencing-Token"}}
@@ -148,3 +145,17 @@ class Http(Store):
 
     def client(self, gate: Host, resources: Resources, token: int) -> Client:
         return HttpClient(gate.address, self.port, resources, token)
+
+
+class HttpWithBatches(Http):
+    batched = tuple(f"{ORDER}{number}" for number in (1, 2, 3))
+
+    def listeners(self, gate: Host) -> list[Json]:
+        batch = {
+            "name": "batch",
+            "match": {"path": f"/{BATCH}{{_file}}"},
+            "captures": {"id": {"json": "$.orders[*].id", "type": "int"}},
+            "resource": f"{ORDER}{{id}}",
+            "token": {"header": "Fencing-Token"},
+        }
+        return [listener | {"rules": [*listener["rules"], batch]} for listener in super().listeners(gate)]
