@@ -140,6 +140,12 @@ impl Session {
         if !change.yes {
             eprintln!("{preview}\n{}", change.consequences(&fence));
             change.confirm()?;
+            // The question may have stood on the screen for long.
+            if self.fence(&change.name)?["highest"] != fence["highest"] {
+                return Err(Failed::now(
+                    "mark-changed: the mark has changed since the question, so nothing was changed; run the command again",
+                ));
+            }
         }
         let mut order = change.order();
         order["reason"] = reason.into();

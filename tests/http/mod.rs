@@ -32,6 +32,7 @@ mod redirects;
 mod referer;
 mod reload;
 mod renamed;
+mod resets;
 mod rollouts;
 mod rules;
 mod s3;

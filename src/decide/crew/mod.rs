@@ -11,6 +11,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod act;
+mod ordered_for;
 mod purpose;
 mod seat;
 
@@ -19,6 +20,7 @@ use std::fmt;
 pub use self::act::{Act, Test};
 pub use self::purpose::Offer;
 pub(crate) use self::purpose::Purpose;
+pub(crate) use self::seat::OwnChange;
 pub use self::seat::{Own, Plan, Seat, Standing};
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Revision;

@@ -3,6 +3,7 @@
 //! A plan rests on the latest [`View`], which may be old. So each write is guarded by tests of all that it rests
 //! on, and each answer brings a new view.
 
+use super::ordered_for::OrderedFor;
 use super::{Act, Around, Level, Purpose, Test, View, Want};
 use crate::base::Token;
 use crate::decide::owner::Revision;
@@ -14,6 +15,24 @@ pub enum Own {
     Raise(Level),
     /// An operator's reset.
     Reset(Level),
+}
+
+/// An [`Own`] change as the fence asks for it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum OwnChange {
+    Raise(Level),
+    /// It replaces no other mark than `from`.
+    Reset {
+        from: Option<Token>,
+        to: Level,
+    },
+}
+
+impl OwnChange {
+    pub(crate) fn level(self) -> Level {
+        let (OwnChange::Raise(level) | OwnChange::Reset { to: level, .. }) = self;
+        level
+    }
 }
 
 /// The answer for the gate's fence.
@@ -62,6 +81,8 @@ pub struct Seat {
     own: Option<Own>,
     /// The store was seen to want `own`, or something higher. When that want is gone, `own` is done.
     is_wanted: bool,
+    /// For an own reset: the mark that it may replace.
+    ordered_for: Option<OrderedFor>,
     view: View,
     /// The goal is newer than the view.
     is_new: bool,
@@ -94,6 +115,33 @@ impl Seat {
     pub fn conclude(&mut self, own: Option<Own>) {
         own.into_iter().for_each(|own| self.adopt(own));
         self.aim(Goal::Conclude);
+    }
+
+    /// The same, but a reset is dropped if the store has another mark than the one that it was ordered for.
+    pub(crate) fn conclude_change(&mut self, change: Option<OwnChange>) {
+        let Some(OwnChange::Reset { from, to }) = change else {
+            return self.conclude(change.map(|raise| Own::Raise(raise.level())));
+        };
+        // The fence asks again after a failure, and the seat may know more by then.
+        if self.own != Some(Own::Reset(to)) {
+            self.ordered_for = Some(OrderedFor::Token(from));
+        }
+        self.conclude(Some(Own::Reset(to)));
+        if self.view.is_user {
+            self.compare_with_order();
+        }
+    }
+
+    /// Whether the own reset will never happen, because the mark has changed since its order.
+    pub(crate) fn has_dropped_reset(&self) -> bool {
+        self.ordered_for == Some(OrderedFor::Changed)
+    }
+
+    /// A want keeps the mark as it is, so the comparison ends with it.
+    fn compare_with_order(&mut self) {
+        if !self.is_wanted {
+            self.ordered_for = self.ordered_for.map(|ordered_for| ordered_for.after(&self.view));
+        }
     }
 
     /// The store has failed. The fence gets an error, and repeats a change by itself.
@@ -142,6 +190,9 @@ impl Seat {
     }
 
     fn aim(&mut self, goal: Goal) {
+        if !matches!(self.own, Some(Own::Reset(_))) {
+            self.ordered_for = None;
+        }
         (self.goal, self.is_new) = (goal, true);
     }
 
@@ -224,7 +275,7 @@ impl Seat {
             _ if around.is_held => None,
             Some(Want::Reset(level, by)) => (by == around.me && self.is_wanted)
                 .then(|| vec![Act::Mark(level), Act::Audit, Act::Unwant, Act::Unuse]),
-            _ if matches!(self.own, Some(Own::Reset(_))) && !self.is_wanted => None,
+            _ if self.has_reset_to_come() && !self.is_wanted => None,
             Some(Want::Raise(level)) => {
                 // A higher token that was wanted before has been dropped by a reset.
                 let leads =
@@ -245,11 +296,16 @@ impl Seat {
             self.view.want.map(|want| want.0),
         ) {
             (_, Some(Want::Reset(..))) => return None,
+            (Own::Reset(_), _) if self.ordered_for.is_some_and(|mark| !mark.is_present()) => return None,
             (Own::Reset(level), _) => Want::Reset(level, around.me),
             (Own::Raise(own), Some(Want::Raise(level))) if own.token <= level.token => return None,
             (Own::Raise(_), _) => Want::Raise(self.own_raise(around)?),
         };
         Some(Act::If(self.unchanged(), vec![Act::Want(want)], Vec::new()))
+    }
+
+    fn has_reset_to_come(&self) -> bool {
+        matches!(self.own, Some(Own::Reset(_))) && !self.has_dropped_reset()
     }
 
     /// This gate's token, if it would raise the mark of the view. A resource without a mark may have had one.
@@ -289,7 +345,8 @@ impl Seat {
             (Some(Own::Reset(own)), Some(want)) => want == Want::Reset(own, around.me),
             (None, _) | (_, None) => false,
         };
-        let is_to_come = matches!(self.own, Some(Own::Reset(_))) || self.own_raise(around).is_some();
+        self.compare_with_order();
+        let is_to_come = self.has_reset_to_come() || self.own_raise(around).is_some();
         let highest = mark.map(|mark| mark.token).or(around.floor);
         let is_joined = match self.goal {
             Goal::Away | Goal::Here => return None,

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::Transition;
 use super::effect::{FinishedRaise, Notification, ResourceEffect};
-use super::event::{LedgerAnswer, ResourceContext};
+use super::event::{ChangeReply, LedgerAnswer, ResourceContext};
+use super::{OwnReset, Transition};
 use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::crew::{Level, Own, Standing, Want};
+use crate::decide::crew::{Level, OwnChange, Standing, Want};
 use crate::decide::fence::{Claim, Comparison, Effects, Persist, Step};
 
 // ---- a change begins; `arrival.rs` has the raise by a request
@@ -14,7 +14,12 @@ use crate::decide::fence::{Claim, Comparison, Effects, Persist, Step};
 impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
     pub(super) fn reset(&mut self, token: Token, format: TokenFormat, now: Moment) {
         self.machine.format = Some(format);
-        self.machine.has_own_reset = true;
+        // A raise that the ledger has already comes first.
+        let from = match self.machine.core.step() {
+            Step::Committing(raise) => Some(raise.token),
+            Step::Open | Step::Draining | Step::Unstored { .. } => self.machine.core.mark(),
+        };
+        self.machine.own_reset = Some(OwnReset { from });
         self.machine.draining_since.get_or_insert(now);
         self.door.set_vacant(false);
         let hold = self.context.hold(None, now);
@@ -112,8 +117,15 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
         self.machine.storing_for.clone_from(&self.machine.raised_by);
         let level = self.level(persist.token);
         let own = match persist.reset {
-            true => self.machine.has_own_reset.then_some(Own::Reset(level)),
-            false => self.machine.raised_by.is_some().then_some(Own::Raise(level)),
+            true => self
+                .machine
+                .own_reset
+                .map(|OwnReset { from }| OwnChange::Reset { from, to: level }),
+            false => self
+                .machine
+                .raised_by
+                .is_some()
+                .then_some(OwnChange::Raise(level)),
         };
         self.effects.push(ResourceEffect::Persist(own));
     }
@@ -144,33 +156,37 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
 // ---- the ledger answers
 
 impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
-    pub(super) fn durable(&mut self, answer: LedgerAnswer<Standing>, now: Moment) {
+    pub(super) fn durable(&mut self, answer: LedgerAnswer<ChangeReply>, now: Moment) {
         let Step::Committing(persist) = self.machine.core.step() else {
             unreachable!("the ledger answers once for each time it was asked")
         };
         let hold = self.hold_of_pending_change(now);
         let effects = match answer {
             LedgerAnswer::Failed => self.machine.core.durable(self.door, false, now, hold),
-            LedgerAnswer::Done => self.conclude(persist, &self.standing_after(persist), now, hold),
-            LedgerAnswer::Shared(standing) => self.conclude(persist, &standing, now, hold),
+            LedgerAnswer::Done => self.conclude(persist, &self.reply_to(persist), now, hold),
+            LedgerAnswer::Shared(reply) => self.conclude(persist, &reply, now, hold),
         };
         self.pass_on(effects);
     }
 
     /// The ledger of a single gate stores what it gets, and records the use with it.
-    fn standing_after(&self, persist: Persist) -> Standing {
+    fn reply_to(&self, persist: Persist) -> ChangeReply {
         let mark = Level {
             is_vacant: false,
             ..self.level(persist.token)
         };
-        Standing {
-            is_joined: true,
-            mark: Some(mark),
-            want: None,
+        ChangeReply {
+            standing: Standing {
+                is_joined: true,
+                mark: Some(mark),
+                want: None,
+            },
+            has_dropped_reset: false,
         }
     }
 
-    fn conclude(&mut self, persist: Persist, standing: &Standing, now: Moment, hold: Moment) -> Effects {
+    fn conclude(&mut self, persist: Persist, reply: &ChangeReply, now: Moment, hold: Moment) -> Effects {
+        let standing = &reply.standing;
         let before = self.machine.core.mark();
         let mark = standing.mark.map(|mark| mark.token);
         let raised_by = self.machine.storing_for.take().filter(|_| !persist.reset);
@@ -192,8 +208,11 @@ impl<O: Clone, C: ResourceContext> Transition<'_, O, C> {
         {
             self.notify(Notification::Drained(now.since(since)));
         }
-        if persist.reset && std::mem::take(&mut self.machine.has_own_reset) {
-            self.effects.push(ResourceEffect::ResetDone(persist.token));
+        if persist.reset && self.machine.own_reset.take().is_some() {
+            self.effects.push(match reply.has_dropped_reset {
+                true => ResourceEffect::ResetDropped(persist.token),
+                false => ResourceEffect::ResetDone(persist.token),
+            });
         }
         effects
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::base::{Moment, Token, TokenFormat};
-use crate::decide::crew::{Level, Own, Purpose};
+use crate::decide::crew::{Level, OwnChange, Purpose};
 use crate::decide::fence::Claim;
 
 /// Something that the shell has to do. The commands of one transition go to the ledger in their order.
@@ -17,7 +17,7 @@ pub(crate) enum ResourceEffect<O> {
     Announce(Level),
     /// The fence has drained, so ask the ledger to end the change. `None` means that the change is another gate's.
     /// Answer with [`super::ResourceEvent::Durable`].
-    Persist(Option<Own>),
+    Persist(Option<OwnChange>),
     /// Wake and unregister all requests and sessions. A request that still waits registers again.
     WakeAll,
     /// Wake the requests that wait for their admission. They stay registered, so the machine keeps the outcome of the
@@ -27,6 +27,8 @@ pub(crate) enum ResourceEffect<O> {
     SetTimer(Moment),
     /// The operator's reset to this token is durable.
     ResetDone(Token),
+    /// The operator's reset to this token will never happen, because another gate has changed the mark.
+    ResetDropped(Token),
     /// The gate has joined. If the use is brief, leave right after the new holder's requests.
     PlanStay {
         is_brief: bool,

@@ -35,7 +35,7 @@ pub(crate) enum ResourceEvent<O> {
         origin: O,
     },
     /// The answer to [`super::ResourceEffect::Persist`].
-    Durable(LedgerAnswer<Standing>),
+    Durable(LedgerAnswer<ChangeReply>),
 }
 
 /// What the ledger says about a join or a change.
@@ -47,6 +47,14 @@ pub(crate) enum LedgerAnswer<T> {
     Done,
     /// A shared ledger says what it has now, because other gates change it too.
     Shared(T),
+}
+
+/// A shared ledger's answer to a change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ChangeReply {
+    pub(crate) standing: Standing,
+    /// The change was this gate's reset, and the mark was no longer the one that it was ordered for.
+    pub(crate) has_dropped_reset: bool,
 }
 
 /// A shared ledger's answer to a join.

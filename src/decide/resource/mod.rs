@@ -24,8 +24,10 @@ mod join;
 pub(crate) use self::arrival::{ArrivalOutcome, ArrivalPart, ArrivingRequest, arrive};
 pub(crate) use self::cached_mark::CachedMark;
 pub(crate) use self::effect::{FinishedRaise, JoinRequest, Notification, ResourceEffect};
-pub(crate) use self::event::{JoinReply, LedgerAnswer, OfferOutcome, ResourceContext, ResourceEvent};
-use crate::base::{Moment, TokenFormat};
+pub(crate) use self::event::{
+    ChangeReply, JoinReply, LedgerAnswer, OfferOutcome, ResourceContext, ResourceEvent,
+};
+use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::fence::{Core, Door};
 
 /// The state of one resource that its [`Door`] does not hold.
@@ -46,10 +48,16 @@ pub(crate) struct ResourceMachine<O> {
     raised_by: Option<O>,
     /// The same for the token that is on its way to the ledger.
     storing_for: Option<O>,
-    /// An operator has ordered the pending reset at this gate.
-    has_own_reset: bool,
+    /// The pending reset, if an operator has ordered it at this gate.
+    own_reset: Option<OwnReset>,
     /// When the pending change began.
     draining_since: Option<Moment>,
+}
+
+#[derive(Clone, Copy, Hash, Debug)]
+struct OwnReset {
+    /// The mark that the reset was ordered for.
+    from: Option<Token>,
 }
 
 /// The latest attempt to join the resource.
@@ -71,7 +79,7 @@ impl<O> ResourceMachine<O> {
             is_joined_without_mark: false,
             raised_by: None,
             storing_for: None,
-            has_own_reset: false,
+            own_reset: None,
             draining_since: None,
         }
     }

@@ -31,7 +31,14 @@ pub struct ActiveFence {
 #[derive(Debug)]
 pub struct PendingReset {
     pub audit: Audit,
-    pub done: oneshot::Sender<()>,
+    pub done: oneshot::Sender<ResetEnd>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum ResetEnd {
+    Done,
+    /// Another gate has changed the mark.
+    Dropped,
 }
 
 /// A request that is woken when the fence moves.
@@ -126,11 +133,11 @@ impl ActiveFence {
         self.waiters.iter().filter(|s| s.kind == kind).count()
     }
 
-    /// Tells the operator that the reset is durable, and returns its entry in the audit trail.
-    pub fn finish_reset(&mut self) -> Option<Audit> {
+    /// Tells the operator how the reset has ended, and returns its entry in the audit trail.
+    pub fn finish_reset(&mut self, end: ResetEnd) -> Option<Audit> {
         let reset = self.reset.take()?;
         // It fails if the operator has gone, and then no answer is needed.
-        let _gone = reset.done.send(());
+        let _gone = reset.done.send(end);
         Some(reset.audit)
     }
 }

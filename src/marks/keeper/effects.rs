@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::task::Waker;
 
-use super::active::{ActiveFence, WaiterKind};
-use super::raises::{OfferFlag, Source};
+use super::active::{ActiveFence, ResetEnd, WaiterKind};
+use super::raises::{OfferFlag, Source, tell_dropped_reset};
 use super::{Fence, Keeper};
 use crate::base::{Moment, TokenFormat};
-use crate::decide::crew::Own;
+use crate::decide::crew::OwnChange;
 use crate::decide::fence::Key;
 use crate::decide::proof::NameId;
 use crate::decide::resource::{Notification, ResourceEffect};
@@ -20,7 +20,7 @@ pub(super) struct Deferred {
     wakers: Vec<Waker>,
     name: Option<Arc<str>>,
     format: TokenFormat,
-    /// The audit entry of the reset that goes to the ledger, or that has become durable.
+    /// The audit entry of the reset that goes to the ledger, or that has ended.
     audit: Option<Box<Audit>>,
     /// A request at this gate has brought a higher token.
     pub(super) has_raised: bool,
@@ -66,12 +66,15 @@ impl Keeper {
                 ResourceEffect::WakeWaiting => deferred.wakers.extend(active.wakers(WaiterKind::Waiting)),
                 ResourceEffect::Leave => self.leave_at_once(deferred.name()),
                 ResourceEffect::PlanStay { is_brief } => self.fences.brief.plan(fence.key(), *is_brief),
-                ResourceEffect::Persist(Some(Own::Reset(_))) => {
+                ResourceEffect::Persist(Some(OwnChange::Reset { .. })) => {
                     deferred.audit = active.reset.as_ref().map(|reset| Box::new(reset.audit.clone()));
                 }
                 ResourceEffect::ResetDone(_) => {
                     fence.set_only_read(false);
-                    deferred.audit = active.finish_reset().map(Box::new);
+                    deferred.audit = active.finish_reset(ResetEnd::Done).map(Box::new);
+                }
+                ResourceEffect::ResetDropped(_) => {
+                    deferred.audit = active.finish_reset(ResetEnd::Dropped).map(Box::new);
                 }
                 ResourceEffect::Notify(notification) => {
                     self.note_at_fence(fence, active, notification, &mut deferred);
@@ -144,13 +147,16 @@ impl Keeper {
                 }
                 ResourceEffect::Announce(level) => self.announce(deferred.name(), *level),
                 ResourceEffect::Persist(own) => {
-                    let audit = deferred.audit.take_if(|_| matches!(own, Some(Own::Reset(_))));
+                    let audit = deferred
+                        .audit
+                        .take_if(|_| matches!(own, Some(OwnChange::Reset { .. })));
                     self.persist(key, Arc::clone(deferred.name()), *own, audit.map(|audit| *audit));
                 }
                 ResourceEffect::Leave
                 | ResourceEffect::WakeAll
                 | ResourceEffect::WakeWaiting
                 | ResourceEffect::ResetDone(_)
+                | ResourceEffect::ResetDropped(_)
                 | ResourceEffect::PlanStay { .. }
                 | ResourceEffect::Notify(_) => {}
             }
@@ -164,6 +170,9 @@ impl Keeper {
             (ResourceEffect::Notify(notification), _) => notification,
             (ResourceEffect::ResetDone(token), Some(audit)) => {
                 return raises.tell_reset(deferred.name(), *token, deferred.format, audit);
+            }
+            (ResourceEffect::ResetDropped(token), Some(audit)) => {
+                return tell_dropped_reset(deferred.name(), *token, deferred.format, audit);
             }
             _ => return,
         };

@@ -67,6 +67,7 @@ use self::in_use::InUse;
 use self::issuers::CurrentIssuers;
 pub use self::issuers::{Issuers, LockNews};
 pub use self::observed::OBSERVED_MAX;
+pub(crate) use self::operator::ResetOutcome;
 pub use self::operator::{FenceView, OperatorError, Page, Reset};
 pub use self::ownership::LapseWaiter;
 pub use self::ownership::LapseWaiter as Place; // its name in the first release

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tokio::sync::oneshot;
 
-use super::active::{PendingReset, WaiterKind};
+use super::active::{PendingReset, ResetEnd, WaiterKind};
 use super::fences::{Fences, is_away};
 use super::joining::MarkFetch;
 use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
@@ -68,6 +68,15 @@ pub struct Reset {
     pub reason: String,
     /// The operator's address.
     pub by: String,
+}
+
+/// How a [`Reset`] has ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum ResetOutcome {
+    /// With the highest token seen before.
+    Done(Option<Token>),
+    /// The mark is no longer the one that the reset was ordered for. Nothing was changed.
+    MarkChanged,
 }
 
 /// Why an operator's request failed.
@@ -229,9 +238,12 @@ impl Keeper {
     /// before.
     ///
     /// # Errors
-    /// [`OperatorError::ResetUnderWay`] and [`OperatorError::NotOwner`].
+    /// [`OperatorError::ResetUnderWay`], also if another gate has changed the mark first, and [`OperatorError::NotOwner`].
     pub async fn reset(self: &Arc<Self>, order: Reset) -> Result<Option<Token>, OperatorError> {
-        self.reset_from(order, None).await
+        match self.reset_from(order, None).await? {
+            ResetOutcome::Done(before) => Ok(before),
+            ResetOutcome::MarkChanged => Err(OperatorError::ResetUnderWay),
+        }
     }
 
     /// The same, but it changes nothing if the highest token is no longer `expected`.
@@ -239,7 +251,7 @@ impl Keeper {
         self: &Arc<Self>,
         order: Reset,
         expected: Option<Token>,
-    ) -> Result<Option<Token>, OperatorError> {
+    ) -> Result<ResetOutcome, OperatorError> {
         if !self.is_owner() {
             return Err(OperatorError::NotOwner);
         }
@@ -259,7 +271,7 @@ impl Keeper {
             let before = active.core().highest();
             if expected.is_some() && before != expected {
                 active::rest(&mut slot);
-                return Ok(before);
+                return Ok(ResetOutcome::MarkChanged);
             }
             active.set_name(&order.resource);
             let from = before.map_or_else(String::new, |t| order.was.show(t).to_string());
@@ -277,14 +289,17 @@ impl Keeper {
         };
         self.issuers.note_raise(&order.resource);
         self.carry_out(&fence, deferred);
-        tokio::select! {
+        let end = tokio::select! {
             done = durable => done.map_err(|_closed| OperatorError::Unstored)?,
             () = poll_fn(|cx| place.poll_lapsed(cx)) => return Err(OperatorError::NotOwner),
+        };
+        if end == ResetEnd::Dropped {
+            return Ok(ResetOutcome::MarkChanged);
         }
         if self.fences.is_one_of_several {
             tokio::time::sleep(CachedMark::TTL).await;
         }
-        Ok(before)
+        Ok(ResetOutcome::Done(before))
     }
 
     /// See [`super::floors::FloorWriter::reset`].

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::Keeper;
 use super::active;
 use crate::base::clock::wall_ms;
-use crate::decide::crew::{Level, Own, Standing};
+use crate::decide::crew::{Level, OwnChange};
 use crate::decide::fence::{Key, Persist, Step};
-use crate::decide::resource::{LedgerAnswer, ResourceEvent};
+use crate::decide::resource::{ChangeReply, LedgerAnswer, ResourceEvent};
 use crate::marks::ledger::{Audit, Change, CrewReply, Mark, Presence, StoreError};
 
 impl Keeper {
@@ -23,14 +23,14 @@ impl Keeper {
         self: &Arc<Self>,
         key: Key,
         name: Arc<str>,
-        own: Option<Own>,
+        own: Option<OwnChange>,
         audit: Option<Audit>,
     ) {
         let keeper = Arc::clone(self);
         self.fences.let_deletions_pass();
         if let Presence::Shared(crew) = self.ledger.footprint().presence {
             let on_reply = move |reply: Result<CrewReply, _>| {
-                keeper.durable(key, reply.map(|reply| LedgerAnswer::Shared(reply.standing)));
+                keeper.durable(key, reply.map(answer_of));
             };
             self.doubts.share_sessions_of(key);
             return crew.conclude(name, own, audit, Box::new(on_reply));
@@ -40,7 +40,7 @@ impl Keeper {
         self.ledger.submit(change(name, own, audit), Box::new(done));
     }
 
-    fn durable(self: &Arc<Self>, key: Key, result: Result<LedgerAnswer<Standing>, StoreError>) {
+    fn durable(self: &Arc<Self>, key: Key, result: Result<LedgerAnswer<ChangeReply>, StoreError>) {
         let fence = &self.fences.at(key).expect("a shut fence stays in the table");
         let mut slot = fence.active();
         let active = slot
@@ -68,9 +68,16 @@ impl Keeper {
     }
 }
 
+fn answer_of(reply: CrewReply) -> LedgerAnswer<ChangeReply> {
+    LedgerAnswer::Shared(ChangeReply {
+        standing: reply.standing,
+        has_dropped_reset: reply.has_dropped_reset,
+    })
+}
+
 /// A change for the ledger of a single gate.
-fn change(name: Arc<str>, own: Own, audit: Option<Audit>) -> Change {
-    let (Own::Raise(level) | Own::Reset(level)) = own;
+fn change(name: Arc<str>, own: OwnChange, audit: Option<Audit>) -> Change {
+    let level = own.level();
     let mark = Mark {
         token: level.token,
         format: level.format,

@@ -204,6 +204,18 @@ impl RaiseLog {
     }
 }
 
+/// The operator may have gone, and was told that the reset goes on.
+pub(super) fn tell_dropped_reset(name: &str, token: Token, format: TokenFormat, audit: &Audit) {
+    tracing::warn!(
+        resource = name,
+        from = audit.from,
+        to = %format.show(token),
+        reason = audit.reason,
+        peer = audit.by,
+        "a reset was dropped, because the mark has changed since it was ordered"
+    );
+}
+
 fn undrained(
     resource: &str,
     token: Token,

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::{Audit, Done, Floors, StoreError};
 use crate::base::{Moment, Token};
-use crate::decide::crew::{Level, Own, Purpose, Standing, Want};
+use crate::decide::crew::{Level, OwnChange, Purpose, Standing, Want};
 use crate::decide::proof::{Case, CaseRegistry, Finding, Leftovers, NameId, Reach, Session, Settled};
 use crate::decide::rules::Forgetting;
 
@@ -91,6 +91,8 @@ pub(crate) struct CrewReply {
     pub(crate) has_wanted: bool,
     /// The mark before a raise.
     pub(crate) before: Option<Token>,
+    /// See [`crate::decide::crew::Seat::has_dropped_reset`].
+    pub(crate) has_dropped_reset: bool,
 }
 
 /// The callback for [`CrewReply`].
@@ -112,7 +114,7 @@ pub(crate) trait Crew: Send + Sync {
     fn announce(&self, name: Arc<str>, level: Level);
 
     /// `audit` belongs to a reset. The answer can take as long as other gates need.
-    fn conclude(&self, name: Arc<str>, own: Option<Own>, audit: Option<Audit>, on_reply: OnReply);
+    fn conclude(&self, name: Arc<str>, own: Option<OwnChange>, audit: Option<Audit>, on_reply: OnReply);
 
     /// Raises a resource that has a mark, without joining it. It tries until it succeeds.
     fn lift(&self, name: Arc<str>, lift: Lift);

@@ -18,7 +18,7 @@ use super::problem::Problem;
 use super::serve::Peer;
 use super::{Admin, blocking};
 use crate::base::{Reason, Token};
-use crate::marks::keeper::Reset;
+use crate::marks::keeper::{Reset, ResetOutcome};
 use crate::marks::watcher::{Plan, Service};
 
 #[derive(Deserialize, Debug)]
@@ -103,10 +103,10 @@ pub(super) async fn reset(
             by: peer.to_string(),
         };
         resets.push(async move {
-            let before = timeout(wait_max, keeper.reset_from(order, Some(*from))).await;
-            let before = before.map_err(|_late| still_waits(admin, resource))?;
-            let before = before.map_err(|error| refused(&error, resource, format, false))?;
-            *to = to.filter(|_| before == Some(*from));
+            let outcome = timeout(wait_max, keeper.reset_from(order, Some(*from))).await;
+            let outcome = outcome.map_err(|_late| still_waits(admin, resource))?;
+            let outcome = outcome.map_err(|error| refused(&error, resource, format, false))?;
+            *to = to.filter(|_| outcome != ResetOutcome::MarkChanged);
             Ok::<_, Problem>(())
         });
     }

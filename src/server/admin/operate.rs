@@ -11,7 +11,7 @@ use super::fences::{Fence, idle_view, show};
 use super::problem::Problem;
 use super::serve::Peer;
 use crate::base::{Reason, Token, TokenFormat};
-use crate::marks::keeper::{Awaited, OperatorError, Reset};
+use crate::marks::keeper::{Awaited, OperatorError, Reset, ResetOutcome};
 use crate::marks::ledger::StoreError;
 
 /// `POST /api/v1/fences/raise`: raises the mark as a request with this token would. It answers when older
@@ -74,16 +74,19 @@ pub(super) async fn reset(
     let was = known.unwrap_or(format);
     tracing::warn!(?resource, to = %format.show(token), ?reason, %peer, "an operator is resetting a fence");
     let keeper = admin.keeper();
-    let resetting = keeper.reset(Reset {
+    let reset = Reset {
         resource: resource.clone(),
         token,
         format,
         was,
         reason,
         by: peer.to_string(),
-    });
-    match tokio::time::timeout(wait_max, resetting).await {
-        Ok(Ok(before)) => Ok(Json(Done {
+    };
+    match tokio::time::timeout(wait_max, keeper.reset_from(reset, None)).await {
+        Ok(Ok(ResetOutcome::MarkChanged)) => {
+            Err(Problem::new(StatusCode::CONFLICT, "mark-changed", MARK_CHANGED).about(&resource))
+        }
+        Ok(Ok(ResetOutcome::Done(before))) => Ok(Json(Done {
             before: before.map(|token| was.show(token).to_string()),
             after: format.show(token).to_string(),
             fence: after(&admin, resource.clone(), token, format).await,
@@ -93,6 +96,9 @@ pub(super) async fn reset(
         Err(_late) => Err(still_waits(&admin, &resource)),
     }
 }
+
+const MARK_CHANGED: &str = "another gate has changed the mark while this reset waited, so it was dropped; look at the \
+    fence, and reset it again if that is still right";
 
 /// The format of this resource's tokens, if a token was ever seen. If the store can't be read, nothing may be
 /// changed.

@@ -4,7 +4,7 @@
 
 use super::mutants::Mutant;
 use super::world::{Command, Part, State, Transaction, World};
-use crate::decide::crew::{Act, Own};
+use crate::decide::crew::{Act, OwnChange};
 use crate::decide::resource::LedgerAnswer;
 
 impl World {
@@ -27,8 +27,8 @@ impl World {
         let (acts, audit) = match command {
             Command::Join(_) => (vec![Act::Use], None),
             Command::Leave => (vec![Act::Unuse], None),
-            Command::Conclude(Some(Own::Raise(level)), _) => (vec![Act::Mark(level), Act::Use], None),
-            Command::Conclude(Some(Own::Reset(level)), audit) => {
+            Command::Conclude(Some(OwnChange::Raise(level)), _) => (vec![Act::Mark(level), Act::Use], None),
+            Command::Conclude(Some(OwnChange::Reset { to: level, .. }), audit) => {
                 (vec![Act::Mark(level), Act::Audit, Act::Use], audit)
             }
             Command::Conclude(None, _) | Command::Announce(_) => panic!("there is no other gate"),

@@ -16,6 +16,8 @@ pub enum Rule {
     Hold,
     /// A reset sets its own token, at most once. It has happened when the operator gets the answer.
     ResetOnce,
+    /// A reset undoes no change that came after its order, except for a raise that its gate had seen by then.
+    ResetAsOrdered,
     /// A gate that only refuses requests for a resource never uses it, so nobody waits for it after its crash.
     NoUseToRefuse,
     /// A single gate has a record of its use for as long as a write can take effect.
@@ -37,12 +39,13 @@ pub enum Rule {
 
 impl Rule {
     /// The rules that one step can break.
-    pub const OF_STEPS: [Rule; 11] = [
+    pub const OF_STEPS: [Rule; 12] = [
         Rule::Promise,
         Rule::AdmitsTheMark,
         Rule::MarksRise,
         Rule::Hold,
         Rule::ResetOnce,
+        Rule::ResetAsOrdered,
         Rule::NoUseToRefuse,
         Rule::UseIsRecorded,
         Rule::ConfirmedFirst,

@@ -9,12 +9,12 @@ use fencegate::base::{Moment, Token, TokenFormat};
 
 use super::checks::Rule;
 use super::mutants::Mutant;
-use super::world::{Command, Fence, Phase, State, World};
-use crate::decide::crew::{Own, Standing, Want};
+use super::world::{Command, Fence, Order, Phase, State, World};
+use crate::decide::crew::{OwnChange, Want};
 use crate::decide::fence::Step;
 use crate::decide::resource::{
-    CachedMark, JoinReply, JoinRequest, LedgerAnswer, ResourceContext, ResourceEffect, ResourceEvent,
-    ResourceMachine, Transition,
+    CachedMark, ChangeReply, JoinReply, JoinRequest, LedgerAnswer, ResourceContext, ResourceEffect,
+    ResourceEvent, ResourceMachine, Transition,
 };
 
 /// The clock stands still, except for a few steps of [`CachedMark::TTL`]. So equal states stay equal.
@@ -136,10 +136,10 @@ impl World {
         state: &mut State,
         gate: usize,
         resource: usize,
-        mut answer: LedgerAnswer<Standing>,
+        mut answer: LedgerAnswer<ChangeReply>,
     ) {
-        if let LedgerAnswer::Shared(standing) = &mut answer {
-            standing.is_joined |= self.breaks(Mutant::OpensWithoutAUse);
+        if let LedgerAnswer::Shared(reply) = &mut answer {
+            reply.standing.is_joined |= self.breaks(Mutant::OpensWithoutAUse);
         }
         self.handle(state, gate, resource, ResourceEvent::Durable(answer));
     }
@@ -171,7 +171,18 @@ impl World {
             );
         } else if !fence.machine.core().is_resetting() {
             fence.order = Some(at);
-            state.orders[at].phase = Phase::Waiting;
+            let highest_seen = fence.machine.core().highest();
+            let is_committing = matches!(fence.machine.core().step(), Step::Committing(_));
+            let stored = &state.store.resources[reset.resource];
+            let knows_only_the_token = is_committing || !stored.users[reset.gate];
+            state.orders[at] = Order {
+                phase: Phase::Waiting,
+                audits: 0,
+                ordered_for: stored.rank(),
+                resets_before: stored.last.resets,
+                highest_seen,
+                knows_only_the_token,
+            };
             let token = Token(reset.token);
             self.handle(
                 state,
@@ -204,7 +215,9 @@ impl World {
                 }
                 ResourceEffect::Announce(level) => own.commands.push((resource, Command::Announce(level))),
                 ResourceEffect::Persist(change) => {
-                    let audit = fence.order.filter(|_| matches!(change, Some(Own::Reset(_))));
+                    let audit = fence
+                        .order
+                        .filter(|_| matches!(change, Some(OwnChange::Reset { .. })));
                     own.commands.push((resource, Command::Conclude(change, audit)));
                 }
                 ResourceEffect::WakeAll => self.wake(state, gate, resource, false),
@@ -212,6 +225,11 @@ impl World {
                 ResourceEffect::SetTimer(NEVER) => {}
                 ResourceEffect::SetTimer(NEXT_TICK) => fence.awaits_tick = true,
                 ResourceEffect::SetTimer(at) => fence.retry_at = Some(at),
+                ResourceEffect::ResetDropped(_) => {
+                    let at = fence.order.take().expect("an operator waits");
+                    state.orders[at].phase = Phase::Ended;
+                    state.require(Rule::ResetOnce, state.orders[at].audits == 0);
+                }
                 ResourceEffect::ResetDone(_) => {
                     let order = fence.order.take().expect("an operator waits");
                     state.orders[order].phase = Phase::Ended;

@@ -262,6 +262,17 @@ fn a_reset_that_happens_twice_or_not_at_all_is_found() {
 }
 
 #[test]
+fn a_reset_that_undoes_a_later_change_is_found() {
+    for world in [
+        worlds::two_resets(),
+        worlds::reset_to_the_mark(),
+        worlds::reset_and_raise(),
+    ] {
+        must_find(&world, &[(Mutant::ResetsAnyMark, Rule::ResetAsOrdered)]);
+    }
+}
+
+#[test]
 fn a_forgotten_mark_that_lets_a_lower_token_in_is_found() {
     must_find(
         &worlds::forgetting(),

@@ -42,6 +42,8 @@ pub enum Mutant {
     NoFail,
     /// A seat that rests is dropped, although it remembers a reset.
     DropsARestingSeat,
+    /// A seat isn't told which mark its reset was ordered for, as in 0.10.0.
+    ResetsAnyMark,
     /// The keeper doesn't hear of wants.
     IgnoresNews,
     /// A gate leaves when it hears of a want, and drains afterwards.

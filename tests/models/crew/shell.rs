@@ -1,8 +1,8 @@
 //! The shell around the seats of one gate, as in `src/marks/ledger/etcd/all`: it takes the keeper's commands, sends the
 //! plans to the store, and passes on the answers and the news of wants.
 
-use crate::decide::crew::{Act, Around, GateId, Plan, Purpose, Seat, View, Want};
-use crate::decide::resource::{JoinReply, LedgerAnswer, OfferOutcome, ResourceEvent};
+use crate::decide::crew::{Act, Around, GateId, Own, OwnChange, Plan, Purpose, Seat, View, Want};
+use crate::decide::resource::{ChangeReply, JoinReply, LedgerAnswer, OfferOutcome, ResourceEvent};
 use fencegate::decide::owner::Revision;
 
 use super::mutants::Mutant;
@@ -28,7 +28,12 @@ impl World {
                 Command::Leave => place.seat.leave(),
                 Command::Announce(level) => place.seat.announce(level),
                 Command::Conclude(own, audit) => {
-                    place.seat.conclude(own);
+                    match own {
+                        Some(OwnChange::Reset { to, .. }) if self.breaks(Mutant::ResetsAnyMark) => {
+                            place.seat.conclude(Some(Own::Reset(to)));
+                        }
+                        _ => place.seat.conclude_change(own),
+                    }
                     (place.callback, place.audit) = (Some(Callback::Durable), audit);
                 }
             }
@@ -209,7 +214,12 @@ impl World {
                 self.joined(state, gate, resource, request, answer);
             }
             Some(Callback::Durable) => {
-                let answer = reply.map_or(LedgerAnswer::Failed, |reply| LedgerAnswer::Shared(reply.standing));
+                let answer = reply.map_or(LedgerAnswer::Failed, |reply| {
+                    LedgerAnswer::Shared(ChangeReply {
+                        standing: reply.standing,
+                        has_dropped_reset: state.gates[gate].places[resource].seat.has_dropped_reset(),
+                    })
+                });
                 self.durable(state, gate, resource, answer);
             }
             None => {}

@@ -52,6 +52,10 @@ impl World {
                 resource.revision.0 += 1;
             }
             let is_reset = chosen.contains(&&Act::Audit);
+            if let Some(order) = part.audit.filter(|_| is_reset).map(|at| state.orders[at]) {
+                let is_as_ordered = order.may_replace(&state.store.resources[part.resource]);
+                state.require(Rule::ResetAsOrdered, is_as_ordered);
+            }
             for act in chosen {
                 match act {
                     Act::Mark(level) => {

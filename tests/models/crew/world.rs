@@ -5,7 +5,7 @@
 
 use std::hash::{Hash, Hasher};
 
-use crate::decide::crew::{Act, GateId, Level, Own, Seat, View, Want};
+use crate::decide::crew::{Act, GateId, Level, OwnChange, Seat, View, Want};
 use crate::decide::fence::{Claim, Door};
 use crate::decide::resource::{ArrivingRequest, JoinRequest, OfferOutcome, ResourceMachine};
 use fencegate::base::{Moment, Token, TokenFormat};
@@ -159,6 +159,13 @@ pub struct Resource {
     pub admitted: Rank,
 }
 
+impl Resource {
+    /// `None` also if the mark was forgotten.
+    pub fn rank(&self) -> Option<Rank> {
+        self.mark.map(|_| self.last)
+    }
+}
+
 /// The order of tokens. A token after a reset is newer than all tokens before it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Rank {
@@ -271,7 +278,7 @@ pub enum Command {
     Leave,
     Announce(Level),
     /// With the index of the reset, if it is one.
-    Conclude(Option<Own>, Option<usize>),
+    Conclude(Option<OwnChange>, Option<usize>),
 }
 
 #[derive(Clone, Hash, Debug)]
@@ -364,6 +371,20 @@ pub struct Order {
     pub phase: Phase,
     /// Its entries in the audit trail.
     pub audits: u8,
+    /// For the checks: the store's mark at the order, and the highest token that the operator's gate had seen.
+    pub ordered_for: Option<Rank>,
+    pub highest_seen: Option<Token>,
+    pub resets_before: u8,
+    /// The gate had given up its use for a raise, so it knows the mark only by its token.
+    pub knows_only_the_token: bool,
+}
+
+impl Order {
+    pub fn may_replace(&self, resource: &Resource) -> bool {
+        let is_seen_raise = resource.last.resets == self.resets_before || self.knows_only_the_token;
+        let token = resource.mark.map(|(level, _)| level.token);
+        resource.rank() == self.ordered_for || is_seen_raise && token <= self.highest_seen
+    }
 }
 
 /// In the place of a gate, for a transaction that counts all users as others.

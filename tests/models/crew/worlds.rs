@@ -188,6 +188,15 @@ pub fn two_resets() -> World {
     }
 }
 
+/// A reset waits for a write. Another one is to keep the mark, and the store fails.
+pub fn reset_to_the_mark() -> World {
+    World {
+        marks: vec![Some(3)],
+        resets: vec![reset(0, 0), reset(1, 3)],
+        ..pair(vec![write(0, 3)], faults(|most| most.store_failures = 1))
+    }
+}
+
 /// Two requests need both resources, and come to different gates.
 pub fn two_resources() -> World {
     let both = |request, first, second| with_tokens(request, [Some(first), Some(second)]);
@@ -386,6 +395,7 @@ pub fn small() -> Vec<(&'static str, World)> {
         ("long statement", long_statement()),
         ("reset and raise", reset_and_raise()),
         ("two resets", two_resets()),
+        ("reset to the mark", reset_to_the_mark()),
         ("two resources", two_resources()),
         ("half stale", half_stale()),
         ("forgetting", forgetting()),

@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc::{UnboundedSender, WeakUnboundedSender};
 
 use crate::base::Moment;
-use crate::decide::crew::{GateId, Level, Own, Purpose, Want};
+use crate::decide::crew::{GateId, Level, OwnChange, Purpose, Want};
 use crate::decide::proof::{NameId, Reach, Session};
 use crate::decide::rules::Forgetting;
 use crate::marks::ledger::etcd::jobs::Caller;
@@ -140,7 +140,7 @@ pub(super) enum Order {
     Join(Arc<str>, Purpose, JoinWaiter),
     Leave(NameId),
     Announce(Arc<str>, Level),
-    Conclude(Arc<str>, Option<Own>, Option<Audit>, JoinWaiter),
+    Conclude(Arc<str>, Option<OwnChange>, Option<Audit>, JoinWaiter),
     Lift(Arc<str>, Lift),
     Reconsider,
     Forget(Arc<Forgetting>),
@@ -216,7 +216,7 @@ impl Crew for Link {
         self.send(Order::Announce(name, level));
     }
 
-    fn conclude(&self, name: Arc<str>, own: Option<Own>, audit: Option<Audit>, on_reply: OnReply) {
+    fn conclude(&self, name: Arc<str>, own: Option<OwnChange>, audit: Option<Audit>, on_reply: OnReply) {
         self.send(Order::Conclude(name, own, audit, JoinWaiter(Some(on_reply))));
     }
 

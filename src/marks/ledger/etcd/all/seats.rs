@@ -14,7 +14,7 @@ use super::pace::ENOUGH;
 use super::values::State;
 use crate::base::TokenFormat;
 use crate::base::pause::Pause;
-use crate::decide::crew::{Act, Around, GateId, Level, Own, Plan, Purpose, Seat, View, Want};
+use crate::decide::crew::{Act, Around, GateId, Level, OwnChange, Plan, Purpose, Seat, View, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Wait};
 use crate::marks::ledger::{Audit, CrewReply, Floors, StoreError};
@@ -84,14 +84,14 @@ impl Seats {
     pub(super) fn conclude(
         &mut self,
         name: Arc<str>,
-        own: Option<Own>,
+        own: Option<OwnChange>,
         audit: Option<Audit>,
         waiter: JoinWaiter,
     ) {
-        let format = own.map(|(Own::Raise(level) | Own::Reset(level))| level.format);
+        let format = own.map(|own| own.level().format);
         let (id, place) = self.ask(name, format, waiter);
         place.audit = audit.or(place.audit.take());
-        place.seat.conclude(own);
+        place.seat.conclude_change(own);
         // The users have heard of the want when this gate has. If they leave first, its next transaction joins.
         let wait = match std::mem::take(&mut place.has_wanted) {
             true => self.round_trip / 8,
@@ -293,6 +293,7 @@ impl Seats {
                 has_raised,
                 has_wanted,
                 before: before.map(|level| level.token),
+                has_dropped_reset: self.place(id).seat.has_dropped_reset(),
             };
             self.tell(id, Ok(reply));
         }
