@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::admin_client::{AdminOptions, Client};
 use super::failed::{Failed, print};
 use super::text::plain;
+use crate::server::admin::OLD_WRITES_WAIT_MAX;
 use crate::server::summary;
 
 /// The arguments of `fencegate reload`.
@@ -36,7 +37,13 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
             reply.value["detail"].as_str().unwrap_or_default()
         )));
     }
-    let reloaded = reply.error_for_status()?.value;
+    // A gate that still waits for old writes uses the new file, and says so within its error.
+    let in_use = reply.value.get("reloaded").cloned();
+    let (reloaded, outcome) = match (reply.error_for_status(), in_use) {
+        (Ok(reply), _) => (reply.value, Ok(())),
+        (Err(unsettled), Some(reloaded)) => (reloaded, Err(unsettled)),
+        (Err(failed), None) => return Err(failed),
+    };
     print(&report(&reloaded, &before, &configuration(&client)))?;
     if arguments.forget_old_names {
         print("requests are now fenced only under the present names of their resources")?;
@@ -46,11 +53,11 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         client.post("/api/v1/upstreams/forget-primary", order, TIME_LIMIT)?;
         print("the gates now choose the primary from the servers that answer")?;
     }
-    Ok(())
+    outcome
 }
 
-/// The gate looks through all stored marks, which takes seconds if there are millions.
-const TIME_LIMIT: Duration = Duration::from_secs(60);
+/// The gate looks through all stored marks, which takes seconds if there are millions. Then it waits for old writes.
+const TIME_LIMIT: Duration = Duration::from_secs(60).saturating_add(OLD_WRITES_WAIT_MAX);
 
 /// The configuration in use only serves for the summary, so a reload doesn't wait long for it.
 const SUMMARY_TIME_LIMIT: Duration = Duration::from_secs(5);

@@ -241,10 +241,6 @@ pub fn grow_settle_after(
     }
 }
 
-/// How long a reload waits for stale writes under the old names of resources.
-pub const OLD_WRITES_MAX: Duration = Duration::from_secs(10);
-pub const OLD_WRITES: &str = "writes under the old name of a resource have not settled, and can land after a write with \
-    a higher token under its new name. `fencegate fences list` shows them; let the holder wait until they are gone";
 pub const WRITES_OF_A_CRASH: &str = "a gate has not stopped cleanly, and its writes under the old names of resources may \
     still take effect. If this reload merges resources, let their holders wait for settle_after";
 

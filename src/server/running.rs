@@ -342,9 +342,7 @@ impl Running {
             // A core answers after it has taken its new gates. A core that hangs must not hang this thread too.
             let _late = tokio::time::timeout(Duration::from_secs(2), self.cores.are_alive()).await;
         });
-        if !linking.link(self.listeners.overruled_work(), reload::OLD_WRITES_MAX) {
-            warnings.push(reload::OLD_WRITES.to_owned());
-        }
+        linking.link(self.listeners.overruled_work());
         warnings.extend(runtime.block_on(self.listeners.wait_for_loose_sessions(Duration::from_secs(2))));
         warnings.extend(naming.conclude(
             (&self.config, self.effective.load_full()),

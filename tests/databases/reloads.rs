@@ -2,7 +2,7 @@
 
 use crate::databases::database::{Database, insert};
 use crate::harness::gate::{Gate, Setup};
-use crate::http::merges::raise_waits;
+use crate::http::merges::{raise_waits, reload_by_signal};
 
 for_both!(
     lost_answer_settles_by_the_new_settings,
@@ -62,7 +62,7 @@ fn merge(gate: &mut Gate) {
     let Setup { rules, .. } = &mut gate.setup;
     let resource = rules.find("resource:").unwrap()..rules.find(", token:").unwrap();
     rules.replace_range(resource, "resource: all");
-    gate.reload();
+    reload_by_signal(gate);
 }
 
 fn running_statement_counts_under_the_merged_name(db: &Database) {

@@ -1,14 +1,15 @@
 //! Two resources become one while the first has unsettled writes. A new holder comes by way of the second.
 
-use std::time::Duration;
-
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::sessions::{self, BY_TLV, Backend, Manners};
-use crate::harness::gate::{Conn, Front, Gate, RULE, Setup, Stub, put, rule_with, start_with};
+use crate::harness::gate::{
+    Conn, Front, Gate, RULE, Setup, Stub, ask, put, rule_with, start_with, wait_until,
+};
 use crate::harness::redis::{self, Client, says};
 use crate::http::all_active;
 use crate::http::standby::wait_active;
 
+const RELOADED: &str = "the configuration was read again";
 const WARNING_OF_ANOTHER_GATE: &str = "another gate has the earlier names";
 const WARNING_OF_A_CRASH: &str = "its writes under the old names";
 
@@ -25,6 +26,19 @@ fn merge(gate: &mut Gate) {
     gate.reload();
 }
 
+/// Writes the configuration from `setup` again. SIGHUP doesn't wait for the old writes.
+pub fn reload_by_signal(gate: &Gate) {
+    assert_eq!(gate.command("check").0, Some(0));
+    send_sighup(gate);
+}
+
+pub fn send_sighup(gate: &Gate) {
+    let reloads = || gate.log().matches(RELOADED).count();
+    let before = reloads();
+    gate.signal(libc::SIGHUP);
+    wait_until("the reload", || reloads() > before);
+}
+
 #[track_caller]
 pub fn raise_waits(gate: &Gate, resource: &str, token: u64) {
     assert_ne!(gate.try_raise(resource, token, "300ms").status, 200);
@@ -38,10 +52,15 @@ fn only_a_higher_token_waits_for_a_write_under_the_old_name() {
         let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(gate.port);
         sessions::wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 1.0);
         gate.setup.rules = merged();
-        assert!(gate.try_reload(options).status.success());
-        gate.send(put("/b/k", 33)).is_ok();
-        raise_waits(&gate, "all", 34);
-        stub.release("old");
+        std::thread::scope(|scope| {
+            let reload = scope.spawn(|| gate.try_reload(options));
+            gate.wait_for_log(RELOADED);
+            gate.send(put("/b/k", 33)).is_ok();
+            raise_waits(&gate, "all", 34);
+            assert!(!reload.is_finished());
+            stub.release("old");
+            assert!(reload.join().unwrap().status.success());
+        });
         old.join().unwrap().unwrap().is_ok();
         gate.send(put("/b/k", 34)).is_ok();
     }
@@ -65,6 +84,74 @@ fn a_higher_token_waits_also_if_it_is_the_mark_of_the_new_name_already() {
     reload.join().unwrap().send(put("/b/k", 34)).is_ok();
 }
 
+/// The old name `legacy` doesn't tell which bucket its write belongs to.
+fn legacy_and_buckets() -> (String, String) {
+    let legacy = |resource: &str| {
+        let rule = "{ name: legacy, match: { path: '/legacy/{bucket}' }, token: { header: Fencing-Token }";
+        format!(
+            "\n      - {rule}, resource: '{resource}' }}{}",
+            rule_with(RULE, "drain_timeout: 1s")
+        )
+    };
+    (legacy("legacy"), legacy("bucket/{bucket}"))
+}
+
+#[test]
+fn the_present_holder_waits_under_each_name_that_an_old_write_may_have() {
+    let (before, after) = legacy_and_buckets();
+    let (stub, mut gate) = start_with(Setup {
+        rules: before,
+        ..setup()
+    });
+    gate.send(put("/b/k", 34)).is_ok();
+    gate.send(put("/c/k", 33)).is_ok();
+    let old = put("/legacy/b", 33).field("x-stub-hold", "old").spawn(gate.port);
+    sessions::wait_for_metric(&gate, "fencegate_in_flight_writes", &[], 1.0);
+    gate.setup.rules = after;
+    reload_by_signal(&gate);
+    gate.send(put("/b/k", 34)).is(503, "draining");
+    gate.send(ask("GET", "/b/k").token(34)).is(503, "draining");
+    gate.send(put("/c/k", 33)).is_ok();
+    stub.release("old");
+    old.join().unwrap().unwrap().is_ok();
+    gate.reload();
+    gate.send(put("/b/k", 34)).is_ok();
+}
+
+#[test]
+fn a_reload_fails_while_an_old_write_has_not_settled_and_says_that_the_new_file_is_in_use() {
+    let (_stub, mut gate) = start_with(setup());
+    gate.send(put("/a/k", 33).field("x-stub-drop", "never"))
+        .is(502, "upstream-failed");
+    gate.setup.rules = merged();
+    let output = gate.try_reload(&[]);
+    let [report, error] = [output.stdout, output.stderr].map(|text| String::from_utf8(text).unwrap());
+    assert_eq!(output.status.code(), Some(1), "{report} {error}");
+    assert!(report.contains("some resources have new names"), "{report}");
+    assert!(error.contains("the new file is in use"), "{error}");
+    gate.send(put("/b/k", 33)).is_ok();
+    gate.send(put("/c/k", 32)).is(412, "stale-token");
+}
+
+#[test]
+fn a_rename_beside_a_busy_holder_and_idle_sessions_succeeds() {
+    let (_server, mut gate) = redis::start_with(redis::setup(redis::RULES));
+    let [mut blocked, mut subscriber, mut idle, mut busy] = [(); 4].map(|()| Client::holder(&gate, 33));
+    blocked.send("BLPOP orders:1 0");
+    subscriber.ask("SUBSCRIBE news");
+    idle.ask("SET orders:2 x");
+    gate.setup.rules = redis::RULES.replace("orders/{id}", "all");
+    std::thread::scope(|scope| {
+        let reload = scope.spawn(|| gate.reload());
+        // Some write is always at the store.
+        busy.send("SET orders:2 x");
+        while !reload.is_finished() {
+            busy.send("SET orders:2 x");
+            assert_eq!(busy.reply(), "+OK");
+        }
+    });
+}
+
 #[test]
 fn a_paused_upload_is_cut_only_by_a_new_holder_of_its_own_resource() {
     let (stub, mut gate) = start_with(Setup {
@@ -80,7 +167,7 @@ fn a_paused_upload_is_cut_only_by_a_new_holder_of_its_own_resource() {
         upload
     });
     gate.setup.rules = RULE.into();
-    gate.reload();
+    reload_by_signal(&gate);
     gate.raise("bucket/a", 34);
     other.send("x").reply().is_ok();
     let _is_cut = stale.try_send("x");
@@ -97,7 +184,7 @@ fn a_write_in_doubt_counts_under_the_new_name_after_a_reload_and_after_a_crash()
         gate.setup.rules = merged();
         match crashes {
             true => gate.start(),
-            false => gate.reload(),
+            false => reload_by_signal(&gate),
         }
         raise_waits(&gate, "all", 34);
     }
@@ -119,13 +206,9 @@ fn a_new_holder_at_another_gate_waits_too() {
     let [first, second] = &mut gates;
     merge(second);
     second.wait_for_log(WARNING_OF_ANOTHER_GATE);
-    std::thread::scope(|scope| {
-        let reload = scope.spawn(|| merge(first));
-        // The first gate has to leave the resource for the next raise, so its reload may not have succeeded before.
-        std::thread::sleep(Duration::from_millis(500));
-        assert!(!reload.is_finished());
-        second.raise("all", 33);
-    });
+    first.setup.rules = merged();
+    reload_by_signal(first);
+    second.raise("all", 33);
     raise_waits(&gates[1], "all", 34);
     stub.release("old");
     old.join().unwrap().unwrap().is_ok();
@@ -182,7 +265,7 @@ fn a_tcp_session_counts_until_its_store_has_closed_it() {
     let _old = sessions::session(&gate, "a", 33, b"x");
     backend.wait_for(0, b"x");
     gate.setup.rules = BY_TLV.replace("{ proxy_tlv: 0xE0 }", "all");
-    gate.reload();
+    reload_by_signal(&gate);
     raise_waits(&gate, "all", 34);
     backend.release();
     gate.raise("all", 34);

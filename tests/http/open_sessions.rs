@@ -9,7 +9,7 @@ use crate::harness::gate::sessions::{self, BY_TLV, Backend, End, Manners};
 use crate::harness::gate::{Conn, Front, Gate, Setup, Stub, program, put, rule_with};
 use crate::harness::ports::free_port;
 use crate::harness::redis::{self, Client, says};
-use crate::http::merges::raise_waits;
+use crate::http::merges::{raise_waits, send_sighup};
 use crate::http::reload::{change, reload_ok};
 
 fn echo_behind(line: &str) -> (Backend, Gate) {
@@ -224,7 +224,7 @@ fn a_large_redis_command_goes_on_through_a_reload_and_the_next_one_has_the_new_r
     let mut client = Client::holder(&gate, 33);
     let rest = begin_large_set(&mut client, &server);
     change(&gate, "orders/", "new/");
-    reload_ok(&gate);
+    send_sighup(&gate);
     gate.raise("new/2", 34);
     client.send_bytes(&[rest, redis::written(&[b"SET", b"orders:2", b"33"])].concat());
     assert_eq!(client.reply(), "+OK");
@@ -247,12 +247,18 @@ fn a_large_redis_command_that_was_only_observed_does_not_pass_a_rule_that_enforc
 
 /// Adds a listener before the gate's own one. Returns its port and its text.
 fn add_listener(gate: &Gate, protocol: &str, url: &str, rules: &str) -> (u16, String) {
+    let added = write_listener(gate, protocol, url, rules);
+    reload_ends(gate, 0);
+    added
+}
+
+/// The same without a reload.
+fn write_listener(gate: &Gate, protocol: &str, url: &str, rules: &str) -> (u16, String) {
     let port = free_port();
     let text = format!(
         "  - name: second\n    bind: \"127.0.0.1:{port}\"\n    protocol: {protocol}\n    upstream: {{ url: \"{url}\" }}\n    rules:{rules}"
     );
     change(gate, "listeners:\n", &format!("listeners:\n{text}"));
-    reload_ends(gate, 0);
     (port, text)
 }
 
@@ -357,7 +363,8 @@ fn a_listener_that_comes_back_has_its_old_names_and_their_doubts() {
         .is(502, "upstream-failed");
     change(&gate, &text, "");
     reload_ok(&gate);
-    let (port, _) = add_listener(&gate, "http", &url, &http_rule("b", "new", ""));
+    let (port, _) = write_listener(&gate, "http", &url, &http_rule("b", "new", ""));
+    send_sighup(&gate);
     put("/b/k", 33).send(port).is(412, "stale-token");
     put("/b/k", 34).send(port).is_ok();
     raise_waits(&gate, "new", 35);

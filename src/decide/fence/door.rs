@@ -48,10 +48,8 @@ const GENERATION: u64 = 1 << 32;
 const GENERATION_MASK: u64 = (AWAY - 1) & !(GENERATION - 1);
 /// Set while each request has to pin the fence, so that the gate knows when the last one has ended.
 const BRIEF: u64 = 1 << 31;
-/// Set while even the open token may have to wait for writes under another name. The door itself ignores it.
-const LINKED: u64 = 1 << 30;
-/// The number of committed flights: 30 bits, far more than there can be sockets.
-const COUNT_MASK: u64 = LINKED - 1;
+/// The number of committed flights: 31 bits, far more than there can be sockets.
+const COUNT_MASK: u64 = BRIEF - 1;
 
 /// Which token may commit now, and how many flights have committed.
 ///
@@ -208,29 +206,11 @@ impl Door {
         }
     }
 
-    /// Whether a reload may have linked unsettled writes to this resource.
-    pub(crate) fn is_linked(&self) -> bool {
-        self.word.load(Ordering::Acquire) & LINKED != 0
-    }
-
-    /// Changes [`Door::is_linked`]. The caller must hold the core's lock.
-    pub(crate) fn set_linked(&self, is_linked: bool) {
-        if self.is_linked() != is_linked {
-            self.word.fetch_xor(LINKED, Ordering::AcqRel);
-        }
-    }
-
-    /// Whether even a request with the open token has to take the core's lock. Ask this after [`Door::admits`].
-    #[inline]
-    pub(crate) fn needs_slow_path(&self) -> bool {
-        self.word.load(Ordering::Acquire) & (VACANT | LINKED) != 0
-    }
-
     /// Whether a request with this claim needs nothing but the door.
     #[inline]
     #[must_use]
     pub fn admits_at_once(&self, claim: Claim) -> bool {
-        self.admits(claim) && !self.needs_slow_path()
+        self.admits(claim) && !self.is_vacant()
     }
 
     /// Notes a use, and gives the generation if a request needs no pin: the resource has a mark, and is not brief.
@@ -323,7 +303,7 @@ impl Door {
         self.low.store(mark.0 as u64, Ordering::Release);
         let next = word.wrapping_add(GENERATION) & GENERATION_MASK;
         self.word
-            .store(next | flags | word & (VACANT | BRIEF | LINKED), Ordering::Release);
+            .store(next | flags | word & (VACANT | BRIEF), Ordering::Release);
     }
 
     fn fits(&self, word: u64, claim: Claim, generation: Option<Generation>) -> bool {

@@ -186,7 +186,7 @@ fn compare_and_raise<O: Clone, C: ResourceContext>(
     let mut arrival = fence::arrive_held(&mut parties, may_wait, now, |index| holds[index]);
     let effects: SmallVec<[Effects; 1]> = parties.iter().map(|party| party.effects).collect();
     drop(parties);
-    if arrival == Arrival::Admitted && parts.iter().any(ArrivalPart::recheck_link) {
+    if arrival == Arrival::Admitted && parts.iter().any(ArrivalPart::waits_for_old_writes) {
         arrival = match may_wait {
             true => Arrival::Waits { raised: false },
             false => Arrival::Overloaded,
@@ -237,13 +237,9 @@ impl<O: Clone, C: ResourceContext> ArrivalPart<'_, O, C> {
         self.transition.floor_refusal(&self.purpose, index)
     }
 
-    /// True if a rename makes the request wait although its token is the mark. Clears the door's flag after the last link.
-    fn recheck_link(&self) -> bool {
-        let Transition { door, context, .. } = &self.transition;
-        // Several links can lead to one fence, so none of them knows when the last one has ended.
-        door.set_linked(door.is_linked() && context.waits_for_rename(None));
-        door.is_linked()
-            && matches!(self.purpose.claim, Claim::Token(token) if context.waits_for_rename(Some(token)))
+    /// Whether the request has to wait although its token is the mark.
+    fn waits_for_old_writes(&self) -> bool {
+        matches!(self.purpose.claim, Claim::Token(token) if self.transition.context.waits_for_old_writes(token))
     }
 }
 

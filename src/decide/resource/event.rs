@@ -103,8 +103,11 @@ pub(crate) trait ResourceContext {
     /// land. `token` is that of a pending raise.
     fn hold(&self, token: Option<Token>, now: Moment) -> Moment;
 
-    /// Whether this token has to wait for writes under an old name. `None` stands for any token.
+    /// Whether a raise to this token has to wait for a rename. `None` stands for any token.
     fn waits_for_rename(&self, token: Option<Token>) -> bool;
+
+    /// Whether writes with a lower token are known to be unsettled under an old name of the resource.
+    fn waits_for_old_writes(&self, token: Token) -> bool;
 
     /// Whether a lost session of this gate can still write to the resource.
     fn has_lost_session(&self, now: Moment) -> bool;

@@ -75,7 +75,7 @@ impl<'k> FenceRef<'k> {
     /// Whether the request may take the fast path.
     #[inline(always)] // a call would need the reference in memory
     pub fn is_open_at_once(&self) -> bool {
-        self.is_open() && !self.fence.door.needs_slow_path()
+        self.is_open() && !self.fence.door.is_vacant()
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a request learns from its fences without a wait: a [`Flight`] if its tokens are open, or a refusal.
 
+use std::slice;
 use std::sync::Arc;
 
 use super::Keeper;
@@ -13,7 +14,7 @@ impl Keeper {
     /// waits. `None` means that the request needs [`Keeper::admit`].
     #[must_use]
     pub fn quick<'k>(self: &'k Arc<Self>, asks: &[Ask<'_>], write: bool) -> Option<Flight<'k>> {
-        if !self.is_owner() {
+        if !self.is_owner() || self.renames.holds_any(asks) {
             return None;
         }
         if !write {
@@ -47,7 +48,9 @@ impl Keeper {
         write: bool,
         before: Option<&Flight<'k>>,
     ) -> bool {
-        self.is_owner() && flight.bind(self, ask, write, before)
+        self.is_owner()
+            && !self.renames.holds_any(slice::from_ref(ask))
+            && flight.bind(self, ask, write, before)
     }
 
     /// A read leaves no trace in the fences.

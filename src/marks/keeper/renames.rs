@@ -2,7 +2,8 @@
 //!
 //! Requests after a rename are compared under their old names too. That is not enough if two resources become one: a
 //! new holder of the one would not wait for the other's writes. So a reload *links* each fence that has unsettled
-//! writes to its new name. A higher token there waits until they have settled, and interrupts them if they take long.
+//! writes to each name that it may have now. A higher token there waits until they have settled, also if it is the mark
+//! already, and interrupts them if they take long.
 //! No mark changes by a link, so one that is too wide costs only a wait or a retry.
 //!
 //! The list's mutex may be taken under the lock of a fence, but never the other way round.
@@ -21,9 +22,9 @@ use parking_lot::Mutex;
 
 use self::link::{Link, NewName, has_requests};
 use super::active::WaiterKind;
-use super::{Fence, Keeper};
+use super::{Ask, Fence, Keeper};
 use crate::base::Token;
-use crate::decide::fence::Key;
+use crate::decide::fence::{Claim, Key};
 use crate::decide::rules::Rename;
 use crate::marks::ledger::StoreError;
 
@@ -39,6 +40,8 @@ pub(super) struct RenameHolds {
 struct Holds {
     /// Each with the highest token that need not wait.
     names: Vec<(NewName, Option<Token>)>,
+    /// False while the old writes are searched for. That can take seconds, so only raises wait meanwhile.
+    is_linked: bool,
     /// The resources that were told to wait.
     held: BTreeSet<Arc<str>>,
 }
@@ -51,21 +54,46 @@ pub(crate) struct Linking {
 }
 
 impl RenameHolds {
-    /// Whether a raise to this token has to wait. Without a token, it does. Each look advances the fences that wait.
-    pub(super) fn holds(&self, resource: &str, token: Option<Token>) -> bool {
-        if !self.is_used.load(Ordering::SeqCst) {
-            return false;
-        }
-        let mut waits = false;
+    /// Whether a raise to this token has to wait. Without a token, it does.
+    pub(super) fn holds_raise(&self, resource: &str, token: Option<Token>) -> bool {
+        self.is_used() && self.holds(resource, |_, passes| token.is_none() || token > passes)
+    }
+
+    /// Whether a request with this token has to wait, even if the token is the mark.
+    pub(super) fn holds_request(&self, resource: &str, token: Token) -> bool {
+        self.is_used() && self.holds(resource, |is_linked, passes| is_linked && Some(token) > passes)
+    }
+
+    /// The same for the fast path, which pays one load unless a reload has links.
+    #[inline(always)]
+    pub(super) fn holds_any(&self, asks: &[Ask<'_>]) -> bool {
+        self.is_used() && self.holds_some(asks)
+    }
+
+    #[cold]
+    fn holds_some(&self, asks: &[Ask<'_>]) -> bool {
+        let is_held =
+            |ask: &Ask<'_>| matches!(ask.claim, Claim::Token(token) if self.holds_request(ask.name, token));
+        asks.iter().any(is_held)
+    }
+
+    #[inline(always)]
+    fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::SeqCst)
+    }
+
+    /// `waits` gets [`Holds::is_linked`] and the highest token that need not wait. Each look advances the fences that wait.
+    fn holds(&self, resource: &str, waits: impl Fn(bool, Option<Token>) -> bool) -> bool {
+        let mut is_held = false;
         for holds in &*self.all.lock() {
-            let Holds { names, held } = &mut *holds.lock();
-            let mut fitting = names.iter().filter(|(name, _)| name.fits(resource));
-            if fitting.any(|(_, passes)| token.is_none() || token > *passes) {
-                held.insert(resource.into());
-                waits = true;
+            let holds = &mut *holds.lock();
+            let mut fitting = holds.names.iter().filter(|(name, _)| name.fits(resource));
+            if fitting.any(|(_, passes)| waits(holds.is_linked, *passes)) {
+                holds.held.insert(resource.into());
+                is_held = true;
             }
         }
-        waits
+        is_held
     }
 
     fn change(&self, edit: impl FnOnce(&mut Vec<Arc<Mutex<Holds>>>)) {
@@ -75,13 +103,20 @@ impl RenameHolds {
     }
 }
 
+impl Keeper {
+    /// Whether a write from before a reload can still land under the old name of its resource.
+    pub(crate) fn has_old_writes(&self) -> bool {
+        self.renames.is_used()
+    }
+}
+
 impl Linking {
     /// Comes before the first request under the new rules.
     pub(crate) fn begin(keeper: Arc<Keeper>, renames: Vec<Rename>) -> Linking {
         let names = renames.iter().map(|rename| (NewName::of(rename, None), None));
         let holds = Arc::new(Mutex::new(Holds {
             names: names.collect(),
-            held: BTreeSet::new(),
+            ..Holds::default()
         }));
         keeper.renames.change(|all| all.push(Arc::clone(&holds)));
         Linking {
@@ -92,18 +127,20 @@ impl Linking {
     }
 
     /// Comes when no request begins under the old rules any more. `has_old_work` says whether one is still under way.
-    /// False if, after `patience`, an old write can still land behind one with a higher token.
-    pub(crate) fn link(self, has_old_work: impl Fn() -> bool + Send + 'static, patience: Duration) -> bool {
+    /// It returns when higher tokens wait for the old writes.
+    pub(crate) fn link(self, has_old_work: impl Fn() -> bool + Send + 'static) {
         if self.renames.is_empty() {
-            return true;
+            return;
         }
-        let (is_safe, told) = mpsc::channel();
-        thread::spawn(move || self.follow(has_old_work, is_safe));
-        told.recv_timeout(patience).is_ok()
+        let (linked, told) = mpsc::channel();
+        thread::spawn(move || self.follow(has_old_work, linked));
+        // If the ledger hangs, the gate must still take signals and further reloads.
+        let _still_searches = told.recv_timeout(SEARCH_WAIT_MAX);
     }
 
-    fn follow(&self, has_old_work: impl Fn() -> bool, is_safe: Sender<()>) {
-        let (mut links, mut is_safe) = (self.links(), Some(is_safe));
+    fn follow(&self, has_old_work: impl Fn() -> bool, linked: Sender<()>) {
+        let mut links = self.links();
+        let mut linked = Some(linked);
         // Nothing else refers to the keeper of a tenure that has ended.
         while Arc::strong_count(&self.keeper) > 1 {
             // Before the fences are read, because a request leaves its doubt before it ends.
@@ -111,8 +148,8 @@ impl Linking {
             let held = self.holds.lock().held.clone();
             links.retain_mut(|link| link.look(has_old_work, &held));
             self.hold(links.iter().map(Link::hold).collect());
-            if let Some(is_safe) = is_safe.take_if(|_| links.iter().all(Link::is_effective)) {
-                let _nobody_waits = is_safe.send(());
+            if let Some(linked) = linked.take() {
+                let _nobody_waits = linked.send(());
             }
             if links.is_empty() {
                 return;
@@ -178,6 +215,7 @@ impl Linking {
     fn hold(&self, names: Vec<(NewName, Option<Token>)>) {
         let mut holds = self.holds.lock();
         holds.names = names;
+        holds.is_linked = true;
         let held = std::mem::take(&mut holds.held);
         drop(holds);
         for fence in held.iter().filter_map(|name| self.keeper.fences.get(name)) {
@@ -208,4 +246,5 @@ fn wake_held_requests(fence: &Fence<'_>) {
 
 /// A flight tells nobody of its end, unless its own fence is shut. So the links are polled.
 const PERIOD: Duration = Duration::from_millis(20);
+const SEARCH_WAIT_MAX: Duration = Duration::from_secs(10);
 const PAGE: usize = 1000;

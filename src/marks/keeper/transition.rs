@@ -82,7 +82,11 @@ impl ResourceContext for KeeperContext<'_> {
     }
 
     fn waits_for_rename(&self, token: Option<Token>) -> bool {
-        self.keeper.renames.holds(self.name(), token)
+        self.keeper.renames.holds_raise(self.name(), token)
+    }
+
+    fn waits_for_old_writes(&self, token: Token) -> bool {
+        self.keeper.renames.holds_request(self.name(), token)
     }
 
     fn has_lost_session(&self, now: Moment) -> bool {

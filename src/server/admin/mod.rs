@@ -40,6 +40,7 @@ pub use self::effective::Effective;
 use self::guard::Guard;
 pub use self::listeners::Gates;
 use self::problem::Problem;
+pub(crate) use self::reload::OLD_WRITES_WAIT_MAX;
 pub use self::reload::{NotReloaded, Reload, Reloaded};
 pub use self::serve::serve;
 use crate::base::Secret;

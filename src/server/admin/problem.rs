@@ -25,6 +25,8 @@ struct Members {
     token: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     highest: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reloaded: Option<serde_json::Value>,
 }
 
 impl Problem {
@@ -39,6 +41,7 @@ impl Problem {
             resource: None,
             token: None,
             highest: None,
+            reloaded: None,
         }))
     }
 
@@ -78,6 +81,12 @@ impl Problem {
     /// The highest token seen.
     pub(super) fn with_highest(mut self, highest: String) -> Problem {
         self.0.highest = Some(highest);
+        self
+    }
+
+    /// What a reload has changed all the same.
+    pub(super) fn with_reloaded(mut self, reloaded: serde_json::Value) -> Problem {
+        self.0.reloaded = Some(reloaded);
         self
     }
 }

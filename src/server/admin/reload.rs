@@ -1,11 +1,15 @@
 //! Reads the configuration again for an operator.
 
+use std::time::Duration;
+
 use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tokio::sync::oneshot;
+use tokio::time::{sleep, timeout};
 
 use super::problem::Problem;
 use super::{Admin, blocking, body};
@@ -46,7 +50,8 @@ struct Order {
     forget_old_names: bool,
 }
 
-/// `POST /api/v1/config/reload`: answers when new requests use the new configuration.
+/// `POST /api/v1/config/reload`: answers when new requests use the new configuration, and the writes under old names have
+/// settled.
 pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Result<Response, Problem> {
     let Order { forget_old_names } = body::read_or_default(request).await?;
     let (reply, answer) = oneshot::channel();
@@ -63,8 +68,17 @@ pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Resu
     };
     admin.reloads.send(order).await.map_err(|_| stopping())?;
     match answer.await {
-        // The answer can be large: a new first rule changes the index in the keys of all other rules.
-        Ok(Ok(reloaded)) => blocking(move || Json(reloaded).into_response()).await,
+        Ok(Ok(reloaded)) => {
+            let has_settled = timeout(OLD_WRITES_WAIT_MAX, old_writes_settle(&admin))
+                .await
+                .is_ok();
+            // The answer can be large: a new first rule changes the index in the keys of all other rules.
+            blocking(move || match has_settled {
+                true => Json(reloaded).into_response(),
+                false => unsettled(&reloaded).into_response(),
+            })
+            .await
+        }
         Ok(Err(refused)) => Err(Problem::new(
             StatusCode::UNPROCESSABLE_ENTITY,
             "config-refused",
@@ -73,3 +87,20 @@ pub(super) async fn reload(State(admin): State<Admin>, request: Request) -> Resu
         Err(_) => Err(stopping()),
     }
 }
+
+/// It also waits for those of an earlier reload, so that a repetition gives a true answer.
+async fn old_writes_settle(admin: &Admin) {
+    while admin.keeper().has_old_writes() {
+        sleep(OLD_WRITES_PERIOD).await;
+    }
+}
+
+fn unsettled(reloaded: &Reloaded) -> Problem {
+    tracing::warn!("{OLD_WRITES}");
+    Problem::new(StatusCode::CONFLICT, "old-writes", OLD_WRITES).with_reloaded(json!(reloaded))
+}
+
+pub(crate) const OLD_WRITES_WAIT_MAX: Duration = Duration::from_secs(45);
+const OLD_WRITES_PERIOD: Duration = Duration::from_millis(20);
+const OLD_WRITES: &str = "the new file is in use, but writes under the old name of a resource have not settled. \
+    `fencegate fences list` shows them. Higher tokens wait for them at this gate; reload again to wait longer";

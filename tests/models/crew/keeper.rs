@@ -58,6 +58,10 @@ impl ResourceContext for ModelContext {
         false
     }
 
+    fn waits_for_old_writes(&self, _: Token) -> bool {
+        false
+    }
+
     fn has_lost_session(&self, _: Moment) -> bool {
         false
     }

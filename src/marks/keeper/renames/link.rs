@@ -62,10 +62,6 @@ impl<'k> Link<'k> {
             NewName::Exactly(name) => Some(keeper.fences.table.get_or_bare(keeper.fences.key(name))),
             NewName::Among(..) => None,
         };
-        if let Some(new) = &new {
-            let _locked = new.active();
-            new.door.set_linked(true);
-        }
         Link {
             keeper,
             old,
@@ -100,20 +96,6 @@ impl<'k> Link<'k> {
     /// The requests that have to wait: those of this name, above this token.
     pub(super) fn hold(&self) -> (NewName, Option<Token>) {
         (self.new_name.clone(), self.token)
-    }
-
-    /// False if a write with a higher token may not wait for the link.
-    pub(super) fn is_effective(&self) -> bool {
-        let is_alone = !self.keeper.fences.is_one_of_several;
-        let Some(new) = &self.new else { return is_alone };
-        let _locked = new.active();
-        if is_alone {
-            // The holder of a higher mark may have open flights, and would not wait after a crash.
-            return new.door.mark() <= self.token;
-        }
-        // Other gates wait only for a user of the resource, and only with a raise. A lower mark is not enough: for a
-        // raise to the link's own token, this gate leaves the resource for a moment.
-        !new.door.is_away() && new.door.mark() == self.token
     }
 
     fn join(&self) {
