@@ -209,6 +209,39 @@ fn a_forgotten_resource_opens_neither_for_a_write_without_a_token_nor_for_a_leap
 }
 
 #[test]
+fn a_first_token_far_beyond_max_step_keeps_its_mark_and_lifts_no_floor() {
+    const HUGE: u64 = 9_000_000_000_000;
+    let rules = forgetting(&RULE.replace("Fencing-Token", "Fencing-Token, max_step: 100"));
+    let (one, all) = (Etcd::one(), Etcd::one());
+    let all_active = etcd_store(&all).replace("owner_ttl", "active: all, owner_ttl");
+    for store in [FILE, &etcd_store(&one), &all_active] {
+        let (_stub, mut gate) = start(store, &rules);
+        gate.send(put("/wrong/x", HUGE)).is_ok();
+        gate.wait_for_log("a mark is kept past forget_after");
+        gate.send(put("/a/x", 5000)).is_ok();
+        wait_until_only(&gate, &["bucket/wrong"]);
+        assert_eq!(gate.stop(), Some(0));
+        gate.start();
+        wait_until_active(&gate);
+        gate.wait_for_log("a mark is kept past forget_after");
+        gate.send(put("/b/x", 4999)).is(412, "stale-token");
+        gate.send(put("/b/x", 5100)).is_ok();
+        gate.send(put("/wrong/x", HUGE - 1)).is(412, "stale-token");
+        let cure = [
+            "fences",
+            "reset",
+            "bucket/wrong",
+            "5101",
+            "--reason",
+            "wrong",
+            "--yes",
+        ];
+        run_ok(&gate, &cure);
+        wait_until_only(&gate, &[]);
+    }
+}
+
+#[test]
 fn a_rule_without_the_key_keeps_its_marks_and_gets_a_warning() {
     let leader = "\n      - { name: leader, match: { path: /leader }, resource: bucket/leader, token: { header: Fencing-Token } }";
     let (_stub, gate) = start(FILE, &format!("{leader}{}", forgetting(RULE)));

@@ -42,6 +42,7 @@ struct Passing {
     pattern: NamePattern,
     format: TokenFormat,
     after: Duration,
+    max_step: Option<u64>,
 }
 
 /// How one mark goes.
@@ -51,6 +52,8 @@ pub(crate) struct Expiry<'f> {
     pub(crate) pattern: &'f NamePattern,
     pub(crate) format: TokenFormat,
     pub(crate) after: Duration,
+    /// The largest step of its rules, if each has one.
+    pub(crate) max_step: Option<u64>,
 }
 
 impl Forgetting {
@@ -99,11 +102,28 @@ impl Forgetting {
         let fits = |one: &&Passing| one.format.same_kind(format) && one.pattern.fits(resource);
         let mut fitting = self.passing.iter().filter(fits);
         let first = fitting.next()?;
-        self.lasting.first_naming(resource).is_none().then(|| Expiry {
+        let of_first = Expiry {
             pattern: &first.pattern,
             format: first.format,
-            after: fitting.fold(first.after, |longest, other| longest.max(other.after)),
-        })
+            after: first.after,
+            max_step: first.max_step,
+        };
+        let is_lasting = self.lasting.first_naming(resource).is_some();
+        (!is_lasting).then(|| fitting.fold(of_first, Expiry::with))
+    }
+}
+
+impl<'f> Expiry<'f> {
+    /// If this fence can name the resource too.
+    fn with(self, other: &Passing) -> Expiry<'f> {
+        Expiry {
+            after: self.after.max(other.after),
+            max_step: self
+                .max_step
+                .zip(other.max_step)
+                .map(|(own, other)| own.max(other)),
+            ..self
+        }
     }
 }
 
@@ -113,6 +133,7 @@ impl Passing {
             after: fence.shape.forget_after?,
             pattern: NamePattern::of_fence(fence),
             format: fence.format,
+            max_step: fence.shape.max_step,
         })
     }
 }

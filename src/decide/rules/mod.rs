@@ -128,7 +128,8 @@ impl RuleTerms {
         self.action == Action::Fence && self.mode == Mode::Enforce
     }
 
-    fn fenced(&self, shape: Shape, format: TokenFormat) -> Fenced {
+    fn fenced(&self, mut shape: Shape, format: TokenFormat, max_step: Option<u64>) -> Fenced {
+        shape.max_step = max_step;
         Fenced {
             rule: Arc::clone(&self.name),
             mode: self.mode,

@@ -17,6 +17,8 @@ pub struct Shape {
     /// How long the marks of these names stay unused. It is here because other crates build a `Fenced` field by
     /// field, so that type can't get another one.
     pub(crate) forget_after: Option<Duration>,
+    /// The fence's `max_step`, for the same reason.
+    pub(crate) max_step: Option<u64>,
     /// The placeholders whose ids have a type.
     pub(crate) types: Vec<(Box<str>, IdType)>,
 }
@@ -40,6 +42,7 @@ impl Shape {
             text: text.into(),
             parts: parts.into_iter().collect(),
             forget_after: None,
+            max_step: None,
             types: Vec::new(),
         }
     }

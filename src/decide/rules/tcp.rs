@@ -82,7 +82,7 @@ impl Deref for TcpRule {
 impl AnyRule for TcpRule {
     fn fences(&self) -> impl Iterator<Item = Fenced> {
         let fences = self.fences.iter();
-        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format))
+        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format, fence.max_step))
     }
 
     fn covers(&self, _later: &TcpRule) -> bool {

@@ -16,7 +16,7 @@ use crate::base::TokenFormat;
 use crate::base::clock::wall_ms;
 use crate::decide::fence::Usage;
 use crate::decide::rules::Forgetting;
-use crate::marks::ledger::{Floor, Mark, Presence, StoreError};
+use crate::marks::ledger::{Floor, FloorLimit, Mark, Presence, StoreError};
 use crate::observe::paced;
 
 /// What the keeper tells the thread.
@@ -156,8 +156,9 @@ impl Sweep {
         }
         for (after, group) in &mut self.groups {
             if group.looked_at.elapsed() >= *after / u32::from(LOOKS) {
-                let idle = group.look(&keeper.fences, &self.rules);
+                let mut idle = group.look(&keeper.fences, &self.rules);
                 group.looked_at = Instant::now();
+                keep_leaps(keeper, &self.rules, &mut idle)?;
                 group.forget(keeper, &self.rules, &idle)?;
             }
         }
@@ -166,18 +167,43 @@ impl Sweep {
 
     fn read_store(&mut self, keeper: &Keeper) -> Result<(), StoreError> {
         for prefix in Arc::clone(&self.rules).prefixes(None) {
-            let mut after = None;
-            loop {
-                let page = keeper.ledger.scan(prefix, after.as_deref(), PAGE)?;
-                after = page.get(PAGE - 1).map(|(name, _)| name.clone());
-                page.into_iter()
-                    .for_each(|(name, mark)| self.add(name.into(), mark.format));
-                if after.is_none() {
-                    break;
-                }
-            }
+            each_mark(keeper, prefix, |name, mark| self.add(name.into(), mark.format))?;
         }
         Ok(())
+    }
+}
+
+/// Takes out the marks that would move their floor by more than `max_step`.
+fn keep_leaps(
+    keeper: &Keeper,
+    rules: &Forgetting,
+    idle: &mut Vec<(Arc<str>, Floor)>,
+) -> Result<(), StoreError> {
+    let fate = |name: &str, floor: &Floor| rules.fate(name, floor.mark.format);
+    let marks = idle
+        .iter()
+        .filter_map(|(name, floor)| Some((&**name, floor.mark.token, fate(name, floor)?)));
+    for mut limit in FloorLimit::all_for(marks, &keeper.fences.floors()) {
+        if let Some(prefix) = limit.prefix_to_read() {
+            each_mark(keeper, &prefix, |name, mark| limit.compare_with(&name, mark))?;
+        }
+        let highest = limit.highest_to_forget();
+        idle.retain(|(name, floor)| {
+            Some(floor.mark.token) <= highest || fate(name, floor).is_none_or(|fate| !limit.counts_for(&fate))
+        });
+    }
+    Ok(())
+}
+
+fn each_mark(keeper: &Keeper, prefix: &str, mut take: impl FnMut(String, Mark)) -> Result<(), StoreError> {
+    let mut after = None;
+    loop {
+        let page = keeper.ledger.scan(prefix, after.as_deref(), PAGE)?;
+        after = page.get(PAGE - 1).map(|(name, _)| name.clone());
+        page.into_iter().for_each(|(name, mark)| take(name, mark));
+        if after.is_none() {
+            return Ok(());
+        }
     }
 }
 

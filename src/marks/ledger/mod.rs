@@ -13,6 +13,7 @@
 pub mod etcd;
 pub mod file;
 mod floor;
+mod floor_limit;
 mod footprint;
 mod gathering;
 mod id;
@@ -29,6 +30,7 @@ use std::time::Duration;
 
 pub(crate) use self::floor::Floor;
 pub use self::floor::{FloorChange, Floors};
+pub(crate) use self::floor_limit::FloorLimit;
 pub use self::footprint::Footprint;
 pub(crate) use self::footprint::{Crew, CrewReply, KeeperHandle, Lift, OnReply, Presence, Sessions, Uses};
 pub(crate) use self::id::{FoundId, MarksId, WrongMarks};
@@ -44,7 +46,7 @@ pub struct Mark {
     pub token: Token,
     /// How the resource's tokens are written.
     pub format: TokenFormat,
-    /// When the mark was raised, in milliseconds since 1970 on the wall clock. For people only.
+    /// When the mark was raised, in milliseconds since 1970 on the wall clock. No promise rests on it.
     pub raised_at_ms: u64,
 }
 

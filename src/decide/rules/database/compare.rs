@@ -42,7 +42,7 @@ impl AnyRule for DatabaseRule {
     fn fences(&self) -> impl Iterator<Item = Fenced> {
         self.fences
             .iter()
-            .map(|fence| self.fenced(self.shape(&fence.resource), fence.format))
+            .map(|fence| self.fenced(self.shape(&fence.resource), fence.format, fence.max_step))
     }
 
     fn covers(&self, later: &Self) -> bool {

@@ -185,7 +185,7 @@ impl Deref for Rule {
 impl AnyRule for Rule {
     fn fences(&self) -> impl Iterator<Item = Fenced> {
         let fences = self.fences.iter();
-        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format))
+        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format, fence.max_step))
     }
 
     fn covers(&self, later: &Rule) -> bool {

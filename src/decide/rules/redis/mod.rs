@@ -142,7 +142,7 @@ impl Deref for RedisRule {
 impl AnyRule for RedisRule {
     fn fences(&self) -> impl Iterator<Item = Fenced> {
         let fences = self.fences.iter();
-        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format))
+        fences.map(|fence| self.fenced(fence.resource.shape(), fence.format, fence.max_step))
     }
 
     fn covers(&self, later: &RedisRule) -> bool {

@@ -23,7 +23,6 @@ use crate::decide::crew::Level;
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Wait};
 use crate::decide::rules::{Expiry, Forgetting};
-use crate::marks::ledger::Floor;
 use crate::marks::ledger::etcd::cluster::Answer;
 use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::HeldFloors;
@@ -31,6 +30,7 @@ use crate::marks::ledger::etcd::jobs::WriterExit;
 use crate::marks::ledger::etcd::pages::{ReadError, SmallPages, latest};
 use crate::marks::ledger::etcd::settings::DEADLINE;
 use crate::marks::ledger::etcd::values::read_mark;
+use crate::marks::ledger::{Floor, FloorLimit, Floors};
 use crate::observe::paced;
 
 /// Never returns.
@@ -229,6 +229,7 @@ impl<'m> Sweeper<'m> {
     async fn raise_floors(&self, due: &mut Vec<Due<'_>>) -> Result<Revision, ReadError> {
         let (cluster, keys) = (&self.member.cluster, &self.member.cluster.keys);
         let mut held = HeldFloors::read(cluster, 0).await?;
+        self.keep_leaps(due, &held.floors).await?;
         let (before, width) = (held.floors.clone(), fitting(due, GROUP));
         due.sort_by_key(|mark| mark.token);
         let mut untested = std::mem::take(due);
@@ -255,6 +256,36 @@ impl<'m> Sweeper<'m> {
         }
         let answer = self.write(held.revision, held.writes(keys, &held.floors)).await?;
         Ok(Revision(answer.origin()?.revision))
+    }
+
+    /// Takes out the marks that would move their floor by more than `max_step`.
+    async fn keep_leaps(&self, due: &mut Vec<Due<'_>>, floors: &Floors) -> Result<(), ReadError> {
+        let marks = due.iter().map(|mark| (&*mark.name, mark.token, mark.expiry));
+        for mut limit in FloorLimit::all_for(marks, floors) {
+            if let Some(prefix) = limit.prefix_to_read() {
+                self.compare_with_all(&mut limit, &prefix).await?;
+            }
+            let highest = limit.highest_to_forget();
+            due.retain(|mark| Some(mark.token) <= highest || !limit.counts_for(&mark.expiry));
+        }
+        Ok(())
+    }
+
+    async fn compare_with_all(&self, limit: &mut FloorLimit, prefix: &str) -> Result<(), ReadError> {
+        let cluster = &self.member.cluster;
+        let mut pages = SmallPages::below(cluster, cluster.keys.mark(prefix));
+        while let Some(page) = pages.next().await? {
+            for kv in &page {
+                if let Some((name, mark)) = cluster
+                    .keys
+                    .inside("mark/", kv.key())
+                    .zip(read_mark(kv.value()).ok())
+                {
+                    limit.compare_with(name, mark);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Deletes marks that the floors of this revision cover.

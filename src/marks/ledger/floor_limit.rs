@@ -1,0 +1,195 @@
+//! Which idle marks may go under `max_step`. The first token of a resource can have any size while there is no floor. If
+//! such a mark lifted the floor, one wrong token would shut out all new resources. So a floor rises in steps of
+//! `max_step` too, and a mark beyond that stays.
+
+use super::{Floors, Mark};
+use crate::base::{Token, TokenFormat};
+use crate::decide::rules::{Expiry, NamePattern};
+use crate::observe::paced;
+
+/// The idle marks of one floor whose rules have `max_step`.
+pub(crate) struct FloorLimit {
+    pattern: NamePattern,
+    format: TokenFormat,
+    max_step: u64,
+    /// `None` also after a reset to 0, which says nothing of the lock service's tokens.
+    floor: Option<Token>,
+    idle: Vec<Token>,
+    /// The resource with the highest of them.
+    highest: (Token, String),
+    latest: LatestMarks,
+}
+
+impl FloorLimit {
+    /// One for each floor that limits some of these marks.
+    pub(crate) fn all_for<'a>(
+        idle: impl Iterator<Item = (&'a str, Token, Expiry<'a>)>,
+        floors: &Floors,
+    ) -> Vec<FloorLimit> {
+        let mut limits: Vec<FloorLimit> = Vec::new();
+        for (name, token, expiry) in idle {
+            let Some(max_step) = expiry.max_step else { continue };
+            let floor = floors.over(name, expiry.format).map(|floor| floor.mark.token);
+            let floor = floor.filter(|floor| *floor > Token(0));
+            match limits.iter_mut().find(|limit| limit.counts_for(&expiry)) {
+                Some(limit) => limit.add(name, token, floor),
+                None => limits.push(FloorLimit {
+                    pattern: expiry.pattern.clone(),
+                    format: expiry.format,
+                    max_step,
+                    floor,
+                    idle: vec![token],
+                    highest: (token, name.to_owned()),
+                    latest: LatestMarks::default(),
+                }),
+            }
+        }
+        limits
+    }
+
+    fn add(&mut self, name: &str, token: Token, floor: Option<Token>) {
+        self.floor = self.floor.min(floor);
+        self.idle.push(token);
+        if token > self.highest.0 {
+            self.highest = (token, name.to_owned());
+        }
+    }
+
+    pub(crate) fn counts_for(&self, expiry: &Expiry<'_>) -> bool {
+        (expiry.pattern, expiry.format, expiry.max_step) == (&self.pattern, self.format, Some(self.max_step))
+    }
+
+    /// If there is no floor yet: the prefix of the marks that [`FloorLimit::compare_with`] has to get.
+    pub(crate) fn prefix_to_read(&self) -> Option<String> {
+        self.floor.is_none().then(|| self.pattern.prefix().to_owned())
+    }
+
+    pub(crate) fn compare_with(&mut self, name: &str, mark: Mark) {
+        if mark.format.same_kind(self.format) && self.pattern.fits(name) {
+            self.latest.note(mark);
+        }
+    }
+
+    /// The highest token that may go. It warns if a mark stays.
+    pub(crate) fn highest_to_forget(&self) -> Option<Token> {
+        let reached = match self.floor {
+            Some(floor) => next_floor(floor, &self.idle, self.max_step),
+            None => self.latest.first_floor(&self.idle, self.max_step),
+        };
+        let (token, resource) = &self.highest;
+        if reached < Some(*token) {
+            paced!(warn, resource, token = %self.format.show(*token), max_step = self.max_step, "{KEPT}");
+        }
+        reached
+    }
+}
+
+/// The latest marks below one floor. Most of them show where the lock service's tokens are now.
+#[derive(Default, Debug)]
+struct LatestMarks(Vec<Mark>);
+
+impl LatestMarks {
+    fn note(&mut self, mark: Mark) {
+        let at = self
+            .0
+            .partition_point(|other| other.raised_at_ms > mark.raised_at_ms);
+        if at < LATEST {
+            self.0.insert(at, mark);
+            self.0.truncate(LATEST);
+        }
+    }
+
+    /// The highest of the `idle` tokens that may become the first floor.
+    fn first_floor(&self, idle: &[Token], max_step: u64) -> Option<Token> {
+        let mut tokens: Vec<Token> = self.0.iter().map(|mark| mark.token).collect();
+        tokens.sort_unstable();
+        let usual = match tokens[..] {
+            [] => return None,
+            [only] if only.0 >= LONE_STEPS_MAX * u128::from(max_step) => return None,
+            _ => tokens[(tokens.len() - 1) / 2],
+        };
+        // Tokens that are more than `max_step` above the floor are refused too.
+        next_floor(usual, idle, max_step).filter(|floor| is_in_reach(usual, *floor, max_step))
+    }
+}
+
+/// The highest of the `idle` tokens that the floor can reach in steps of `max_step`.
+fn next_floor(floor: Token, idle: &[Token], max_step: u64) -> Option<Token> {
+    let mut idle = idle.to_vec();
+    idle.sort_unstable();
+    let mut reached = None;
+    for token in idle {
+        if !is_in_reach(token, reached.unwrap_or(floor).max(floor), max_step) {
+            break;
+        }
+        reached = Some(token);
+    }
+    reached
+}
+
+fn is_in_reach(token: Token, from: Token, max_step: u64) -> bool {
+    token.0.saturating_sub(from.0) <= u128::from(max_step)
+}
+
+const KEPT: &str = "a mark is kept past forget_after, because it is further than max_step from the floor or the other marks, \
+    and as a floor it would shut out new resources. If its token is wrong, correct it with `fencegate fences reset`. If \
+    all tokens have jumped, use `fencegate fences reset-floor`";
+const LATEST: usize = 9;
+/// Nothing can confirm the only mark. It goes if it is so low that its counter has just begun.
+const LONE_STEPS_MAX: u128 = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::{LatestMarks, Mark, Token, TokenFormat, next_floor};
+
+    const HUGE: u128 = 1 << 60;
+
+    fn tokens(all: &[u128]) -> Vec<Token> {
+        all.iter().copied().map(Token).collect()
+    }
+
+    /// `marks` are in the order of their raises.
+    fn first(marks: &[u128], idle: &[u128]) -> Option<u128> {
+        let mut latest = LatestMarks::default();
+        for (raised_at_ms, token) in (0..).zip(tokens(marks)) {
+            latest.note(Mark {
+                token,
+                format: TokenFormat::Integer,
+                raised_at_ms,
+            });
+        }
+        latest.first_floor(&tokens(idle), 10).map(|floor| floor.0)
+    }
+
+    #[test]
+    fn a_floor_rises_in_steps_and_stops_at_a_gap() {
+        let next = |idle: &[u128]| next_floor(Token(100), &tokens(idle), 10).map(|floor| floor.0);
+        assert_eq!(next(&[120, 5, 110, 131, HUGE]), Some(120));
+        assert_eq!(next(&[5]), Some(5));
+        assert_eq!(next(&[111, HUGE]), None);
+    }
+
+    #[test]
+    fn the_first_floor_is_near_most_of_the_latest_marks() {
+        assert_eq!(first(&[HUGE, 5000, 5001], &[HUGE]), None);
+        assert_eq!(first(&[5000, HUGE], &[5000, HUGE]), Some(5000));
+        assert_eq!(
+            first(&[5000, 5001, HUGE, HUGE], &[5000, 5001, HUGE, HUGE]),
+            Some(5001)
+        );
+        assert_eq!(first(&[1, 5000, 5001], &[1]), None);
+        assert_eq!(first(&[1, 5000, 5001], &[1, 5000]), Some(5000));
+    }
+
+    #[test]
+    fn gaps_among_old_marks_do_not_stop_the_first_floor() {
+        let marks: Vec<u128> = (0..20).map(|n| n * 100).chain(5000..5009).collect();
+        assert_eq!(first(&marks, &marks), Some(5008));
+    }
+
+    #[test]
+    fn the_only_mark_goes_if_it_is_low() {
+        assert_eq!(first(&[34], &[34]), Some(34));
+        assert_eq!(first(&[HUGE], &[HUGE]), None);
+    }
+}
