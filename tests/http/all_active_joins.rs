@@ -82,3 +82,27 @@ fn a_new_holder_at_another_gate_wants_the_resource_with_its_first_transaction() 
     two.wait_for_log("taken over resource=\"bucket/orders\" token=6 ");
     assert!(!one.log().contains("token=6 "));
 }
+
+#[test]
+fn each_raise_counts_as_one_at_whichever_gate_it_comes() {
+    for rules in [RULE.to_owned(), rule_with(RULE, "forget_after: 1h")] {
+        let (_etcd, _stub, gates) = crew::<2>(|setup| Setup {
+            rules: rules.clone(),
+            ..setup
+        });
+        for token in 1..=30 {
+            let first = usize::from(token % 3 == 0);
+            gates[first].send(put("/orders/1", token)).is_ok();
+            if token % 2 == 0 {
+                gates[1 - first].send(put("/orders/1", token)).is_ok();
+            }
+        }
+        let counted = |decision| {
+            gates
+                .iter()
+                .map(|gate| gate.decided("bucket", decision))
+                .sum::<f64>()
+        };
+        assert_eq!([counted("raised"), counted("admitted")], [30.0, 15.0], "{rules}");
+    }
+}

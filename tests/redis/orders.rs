@@ -158,3 +158,18 @@ fn many_marks_go_with_few_writes_of_the_floors_and_each_by_its_own_rule() {
         );
     }
 }
+
+#[test]
+fn each_raise_of_a_pipeline_counts_as_one() {
+    let _alone = ONE_AT_A_TIME.lock();
+    let (_etcd, _server, gates) = start("forget_after: 1h");
+    for token in 1..=6 {
+        let mut client = Client::holder(&gates[usize::from(token % 3 == 0)], token);
+        pipeline(&mut client, "SET o:# x", 0..200);
+        pipeline(&mut client, "SET j:# x", 0..200);
+    }
+    for rule in ["orders", "jobs"] {
+        let raised: f64 = gates.iter().map(|gate| gate.decided(rule, "raised")).sum();
+        assert_eq!(raised, 1200.0, "{rule}");
+    }
+}

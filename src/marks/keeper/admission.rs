@@ -49,6 +49,11 @@ impl Begun {
     pub(crate) fn has_raised(&self) -> bool {
         self.is_raise || self.offer_flag.as_ref().is_some_and(OfferFlag::is_set)
     }
+
+    /// Whether [`Begun::has_raised`] is true, or can become so.
+    pub(crate) fn may_raise(&self) -> bool {
+        self.is_raise || self.offer_flag.is_some()
+    }
 }
 
 /// Limits how many requests of one listener wait.

@@ -66,6 +66,11 @@ impl Keeper {
         if result.is_ok() || !self.fences.is_one_of_several {
             self.in_use.add(join.key, &join.name);
         }
+        // Before the door opens, because a pipeline's command passes it without the lock.
+        if let (Ok(Some(CrewReply { has_raised: true, .. })), Some(offer_flag)) = (&result, &join.offer_flag)
+        {
+            offer_flag.set();
+        }
         let event = ResourceEvent::Joined {
             answer: self.join_answer(&join, result),
             may_raise: join.request.has_offer() && self.is_owner() && !self.issuers.must_confirm(&join.name),
@@ -76,7 +81,7 @@ impl Keeper {
             .as_deref_mut()
             .expect("a fence that joins keeps its active state");
         let deferred = self.handle(fence, active, event);
-        // Under the lock, because the request reads the flag as soon as it is admitted.
+        // The offer has begun a raise, so the door is still shut.
         if let Some(offer_flag) = join.offer_flag.filter(|_| deferred.has_raised) {
             offer_flag.set();
         }

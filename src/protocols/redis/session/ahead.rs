@@ -69,7 +69,9 @@ impl RaisedAhead {
                 begun,
             ) {
                 (Err(at), Some(begun)) => self.numbers.insert(at, (raise.number, begun)),
-                (Ok(at), Some(begun)) if begun.has_raised() => self.numbers[at].1 = begun,
+                (Ok(at), Some(begun)) if begun.may_raise() && !self.numbers[at].1.has_raised() => {
+                    self.numbers[at].1 = begun
+                }
                 (Ok(_) | Err(_), _) => {}
             }
         }

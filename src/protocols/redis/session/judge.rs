@@ -268,7 +268,8 @@ impl Judge {
             has_raised |= admitted.raised;
             admitted.flight
         };
-        gate.count_through(&request.resources, has_raised);
+        // A join that was begun ahead may have ended only now.
+        gate.count_through(&request.resources, has_raised || self.ahead.has_present());
         // A client that is refused at once costs no record. No raise waits for the flight meanwhile.
         if flight.is_fenced_write() && !self.record.is_done() {
             Box::pin(self.record.write(relay, &request)).await?;
