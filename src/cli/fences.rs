@@ -123,14 +123,17 @@ impl Session {
     fn raise(&self, change: &Change) -> Result<(), Failed> {
         let fence = self.fence(&change.name)?;
         let (preview, step) = change.preview(&fence)?;
-        eprintln!("{preview}");
-        if step > STEP_MAX {
+        let is_large = step > STEP_MAX;
+        if is_large {
             eprintln!(
-                "This is {step} higher. All lower tokens will be refused, and only a reset lowers the mark again."
+                "{preview}\nThis is {step} higher. All lower tokens will be refused, and only a reset lowers the mark again."
             );
             change.confirm()?;
         }
         let reply = self.post("raise", change, change.order())?;
+        if !is_large {
+            eprintln!("{preview}");
+        }
         self.print(&reply, details(&reply.value))
     }
 

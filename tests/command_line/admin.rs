@@ -488,7 +488,11 @@ fn the_command_line_shows_fences_and_says_what_went_wrong() {
 
     let code = |arguments: &[&str]| gate.fences(arguments).status.code();
     assert_eq!(code(&["show", "object/never"]), Some(1));
-    assert_eq!(code(&["raise", "object/b", "99"]), Some(1), "stale");
+    let stale = gate.fences(&["raise", "object/b", "99"]);
+    assert!(
+        stale.status.code() == Some(1) && stale.stderr.starts_with(b"stale-token"),
+        "{stale:?}"
+    );
     assert_eq!(code(&["raise", "object/b", "1x"]), Some(2), "malformed");
     assert_eq!(code(&["raise", "object/b", "101", "--timeout", "soon"]), Some(2));
     assert_eq!(code(&["reset", "object/b", "1"]), Some(2), "no reason");
