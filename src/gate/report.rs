@@ -122,7 +122,7 @@ fn wait(claims: &Claims, keeper: &Keeper) -> Option<Wait> {
         let step = keeper.step_with_waiters(claim.resource)?;
         Some(match keeper.awaited(claim.resource) {
             Some((Awaited::Session, _)) => Wait::OldSession,
-            Some((Awaited::EarlierRun, _)) => Wait::EarlierRun,
+            Some((Awaited::EarlierRun | Awaited::LostMarks, _)) => Wait::EarlierRun,
             Some((Awaited::Gates, _)) => Wait::OtherGates,
             Some((Awaited::AbandonedWrite | Awaited::Closed(_), _)) => Wait::OlderWrites,
             None if matches!(step, Step::Draining) => Wait::OlderWrites,

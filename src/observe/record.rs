@@ -41,6 +41,9 @@ pub const STANDBY: &str = "this instance is no longer the owner: it is on standb
 /// The process starts with the wait after a crash.
 pub const STARTED_AFTER_CRASH: &str =
     "the earlier run did not stop cleanly: raises wait until its last writes can no longer take effect";
+/// The first gate after `store create` begins with the wait after a crash.
+pub(crate) const STARTED_AFTER_LOSS: &str =
+    "these marks replace lost ones: raises wait until earlier writes can no longer take effect";
 /// The process has begun without any mark.
 pub const NEW_STORE: &str =
     "the gate has no marks yet: this is only safe if its stores were never fenced before";

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
-use super::{Failure, OnPause, empty_start};
+use super::empty_start::{self, Predecessor};
+use super::{Failure, OnPause};
 use crate::config::{EtcdStore, Store};
 use crate::decide::owner::take_over;
 use crate::decide::rules::{Kinds, Misfits};
@@ -127,15 +128,17 @@ pub fn open(config: &Config, on_pause: OnPause, metrics: &Arc<Metrics>) -> Resul
         ledger.close(found.clean)?;
         return Err(without_memos(&error));
     }
-    if let Err(error) = empty_start::note(&config.store, &*ledger, &memos, metrics) {
+    let predecessor = empty_start::note(&config.store, &*ledger, &memos, metrics).unwrap_or_else(|error| {
         tracing::warn!(%error, "it is not known whether the marks are empty");
-    }
+        Predecessor::Gate
+    });
     let hold = hold_of(found, settle_after);
     let keeper = Keeper::new(marks, ledger, Arc::clone(metrics), hold);
     if !hold.is_zero() {
         let waits = !keeper.hold_left().is_zero();
         let hold = if waits { hold } else { Duration::ZERO };
-        tracing::warn!(?hold, "{}", record::STARTED_AFTER_CRASH);
+        let why = predecessor.explain_wait(&keeper, record::STARTED_AFTER_CRASH);
+        tracing::warn!(?hold, "{why}");
         if !waits {
             // That run used nothing, so its `settle_after` doesn't count any more.
             let _only_a_longer_wait = keeper.note_settle_after(settle_after);

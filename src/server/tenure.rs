@@ -11,11 +11,12 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use tokio::task::JoinSet;
 
 use super::core::{Cores, Message};
+use super::empty_start::{self, Predecessor};
 use super::kill_timer::KillTimer;
 use super::naming::{Naming, NotRecalled, aside, etcd_retry};
 use super::proof::Proof;
 use super::store::{hold_of, without_memos};
-use super::{Failure, OnPause, empty_start, end_hold};
+use super::{Failure, OnPause, end_hold};
 use crate::config::Store;
 use crate::decide::rules::Misfits;
 use crate::marks::keeper::{CurrentKeeper, Keeper, Marks};
@@ -54,7 +55,7 @@ impl Tenures {
                     found,
                     answered_at,
                 } => {
-                    self.note_empty_start(&ledger).await;
+                    let predecessor = self.note_empty_start(&ledger).await;
                     let _no_reload = match self.recall_names(&ledger).await {
                         Ok(Some(naming)) => naming,
                         Ok(None) => continue,
@@ -64,7 +65,7 @@ impl Tenures {
                             return without_memos(&error);
                         }
                     };
-                    if let Err(failure) = self.begin(ledger, marks, found, answered_at) {
+                    if let Err(failure) = self.begin(ledger, marks, found, predecessor, answered_at) {
                         return failure;
                     }
                 }
@@ -89,19 +90,21 @@ impl Tenures {
     }
 
     /// If etcd doesn't answer, the next tenure asks again.
-    async fn note_empty_start(&mut self, ledger: &Arc<EtcdLedger>) {
+    async fn note_empty_start(&mut self, ledger: &Arc<EtcdLedger>) -> Predecessor {
         let Some(store) = self.unexamined.take() else {
-            return;
+            return Predecessor::Gate;
         };
         let ledger = Arc::clone(ledger);
         let memos = Arc::clone(self.current_keeper.memos());
         let metrics = Arc::clone(&self.metrics);
-        let examine = move || {
-            empty_start::note(&store, &*ledger, &memos, &metrics)
-                .is_err()
-                .then_some(store)
-        };
-        self.unexamined = tokio::task::spawn_blocking(examine).await.unwrap_or_default();
+        let examine =
+            move || empty_start::note(&store, &*ledger, &memos, &metrics).map_err(|_| Box::new(store));
+        match tokio::task::spawn_blocking(examine).await {
+            Ok(Ok(predecessor)) => return predecessor,
+            Ok(Err(store)) => self.unexamined = Some(*store),
+            Err(_panic) => {}
+        }
+        Predecessor::Gate
     }
 
     /// Takes over the names that other gates have used. `None` if the tenure ends before etcd answers.
@@ -130,6 +133,7 @@ impl Tenures {
         ledger: Arc<EtcdLedger>,
         stored: Vec<(String, Mark)>,
         found: Found,
+        predecessor: Predecessor,
         answered_at: Instant,
     ) -> Result<(), Failure> {
         let mut marks = Marks::default();
@@ -151,7 +155,11 @@ impl Tenures {
         } else if hold.is_zero() {
             tracing::info!(fences = keeper.fences(), "{}", record::ELECTED);
         } else {
-            tracing::warn!(fences = keeper.fences(), ?hold, "{}", record::ELECTED_AFTER_CRASH);
+            if predecessor == Predecessor::Nobody {
+                tracing::info!(fences = 0, "{}", record::ELECTED);
+            }
+            let why = predecessor.explain_wait(&keeper, record::ELECTED_AFTER_CRASH);
+            tracing::warn!(fences = keeper.fences(), ?hold, "{why}");
         }
         self.note(Turn::Elected, "it owns the marks");
         self.hold = JoinSet::new();

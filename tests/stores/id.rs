@@ -73,7 +73,8 @@ fn refuses_33(gate: &mut Gate) {
     assert_eq!(gate.stop(), Some(0));
 }
 
-fn only_the_marks_of_the_id_serve(place: Place) {
+/// Gives the gate that has begun anew.
+fn only_the_marks_of_the_id_serve(place: Place) -> Gate {
     let (_stub, mut gate, id) = identified(place);
     gate.setup.store = format!("{{ {}, id: {id} }}", place("first"));
     refuses_33(&mut gate);
@@ -94,11 +95,19 @@ fn only_the_marks_of_the_id_serve(place: Place) {
     gate.start();
     wait_active(&gate);
     gate.send(put("/a/1", 35)).is(503, "draining");
+    let said = gate.log() + &says(&gate, "fences waiting", 0, "may still take effect");
+    assert!(
+        !said.contains("cleanly") && !said.contains("active alone"),
+        "{said}"
+    );
+    gate
 }
 
 #[test]
 fn a_lost_folder_stops_the_start_until_the_operator_begins_anew() {
-    only_the_marks_of_the_id_serve(&folder);
+    let mut gate = only_the_marks_of_the_id_serve(&folder);
+    gate.start();
+    gate.wait_for_log("did not stop cleanly");
 }
 
 #[test]

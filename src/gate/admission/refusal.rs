@@ -160,6 +160,7 @@ impl Refusal {
         self.detail += &match awaited {
             Awaited::Session => ", and waits for the end of an old session at the store".into(),
             Awaited::EarlierRun => ", and waits for the writes of a gate that has not stopped cleanly".into(),
+            Awaited::LostMarks => ", and waits for writes from before the loss of the marks".into(),
             Awaited::Gates => ", and waits for another gate".into(),
             Awaited::AbandonedWrite => {
                 ", and waits for a write whose client has left; `fencegate fences show` names it".into()

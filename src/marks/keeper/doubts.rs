@@ -33,6 +33,8 @@ pub(crate) struct Doubts {
     /// unclean run, a raise needs no lock here.
     has_lost: AtomicBool,
     unclean_run: ArcSwapOption<UncleanRun>,
+    /// No gate has crashed: the wait is for writes under marks that are lost.
+    follows_lost_marks: AtomicBool,
     /// The names that a rename has brought. The run before may have written these resources under any name.
     pub(super) new_names: ArcSwap<Vec<NamePattern>>,
     pub(super) cases: CaseRegistry,
@@ -69,6 +71,8 @@ pub(super) struct LostSession {
 pub(crate) enum Awaited {
     Session,
     EarlierRun,
+    /// The same wait after `store create`.
+    LostMarks,
     Gates,
     AbandonedWrite,
     Closed(ClosedSession),
@@ -91,11 +95,17 @@ impl Doubts {
             lists: Mutex::default(),
             has_lost: AtomicBool::new(false),
             unclean_run: ArcSwapOption::new(unclean_run.map(Arc::new)),
+            follows_lost_marks: AtomicBool::new(false),
             new_names: ArcSwap::default(),
             cases,
             interrupted: Interrupted::default(),
             next_session: AtomicU64::new(0),
         }
+    }
+
+    /// Says that the wait at the start follows `store create`, and no crash.
+    pub(crate) fn note_lost_marks(&self) {
+        self.follows_lost_marks.store(true, Ordering::Relaxed);
     }
 
     /// Counts a write that is in doubt until then.
@@ -340,7 +350,13 @@ impl Doubts {
             return Some(awaited);
         }
         if let Some(why) = self.why_unclean_run(resource, now) {
-            return Some((Awaited::EarlierRun, why));
+            return Some(match self.follows_lost_marks.load(Ordering::Relaxed) {
+                true => (
+                    Awaited::LostMarks,
+                    "writes from before the loss of the marks may still take effect".to_owned(),
+                ),
+                false => (Awaited::EarlierRun, why),
+            });
         }
         Some((Awaited::Gates, self.waits_for_gates(resource)?))
     }

@@ -183,7 +183,7 @@ pub(super) fn still_waits(admin: &Admin, resource: &str) -> Problem {
     } else {
         let detail = match keeper.awaited(resource) {
             None => "older writes have not settled yet; the change is made as soon as they have".to_owned(),
-            Some((Awaited::EarlierRun, why)) => format!(
+            Some((Awaited::EarlierRun | Awaited::LostMarks, why)) => format!(
                 "{why}: the wait after a crash lasts for another {} ms; the change is made after that",
                 keeper.hold_left().as_millis()
             ),

@@ -245,7 +245,7 @@ fn conversion(cluster: &Cluster, seen: &Seen, leases: &Leases, by: GateId) -> Ve
             state,
             uses_all: true,
             version: String::new(),
-            ..GateValue::new("the gate that was active alone", overlap, settle_after)
+            ..GateValue::new("whatever wrote before the active gates", overlap, settle_after)
         };
         TxnOp::put(keys.of_gate(GATE, GateId(random_number())), json(&owner), None)
     };

@@ -112,12 +112,16 @@ async fn watch(member: &Membership, silent_since: &mut HashMap<GateId, Instant>)
         let Some(keeper) = member.keeper() else { break };
         let (left, wait) = left_by(member, id, &gate, revision).await?;
         if let Some(known) = member.roster.borrow_mut().gates.get_mut(&id) {
-            tracing::warn!(
-                gate = %id,
-                who = gate.who,
-                ?wait,
-                "another gate has not stopped cleanly: new holders of the resources that it used wait, unless there is proof"
-            );
+            let why = match gate.uses_all {
+                // `store create` and an import leave such a record too.
+                true => {
+                    "writes from before the active gates may still take effect: new holders wait, unless there is proof"
+                }
+                false => {
+                    "another gate has not stopped cleanly: new holders of the resources that it used wait, unless there is proof"
+                }
+            };
+            tracing::warn!(gate = %id, who = gate.who, ?wait, "{why}");
             known.unclean_run = Some(UncleanRun::new(
                 left,
                 known.seen_at,

@@ -430,13 +430,14 @@ pub(super) fn why_waiting(member: &Membership, name: &str, view: &View) -> Strin
         let unclean_run = gate.unclean_run.as_ref().zip(member.keeper());
         let why = unclean_run
             .and_then(|(unclean_run, keeper)| unclean_run.why(Some(name), keeper.cases(), Instant::now()));
+        let why = why.as_deref().unwrap_or("its writes may still take effect");
         let state = match gate.value.state {
             State::Active if Some(*id) == resetter => "resets the resource".to_owned(),
             State::Active | State::Stopped => "has not finished its older writes".to_owned(),
-            State::Ended | State::Retired => format!(
-                "has not stopped cleanly, and {}",
-                why.as_deref().unwrap_or("its writes may still take effect")
-            ),
+            State::Ended | State::Retired if gate.value.uses_all => {
+                return format!("{}: {why}", gate.value.who);
+            }
+            State::Ended | State::Retired => format!("has not stopped cleanly, and {why}"),
         };
         format!("gate {id} ({}) {state}", gate.value.who)
     };
