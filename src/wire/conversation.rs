@@ -67,6 +67,12 @@ pub trait Conversation: Clone + Send + Sync {
         None
     }
 
+    /// That message, if only such answers are missing, and the server was not asked for them yet.
+    #[doc(hidden)]
+    fn due_flush(&self) -> Option<&'static [u8]> {
+        None
+    }
+
     /// Whether a statement has ended with an error that may have come in the middle of its work, or has another
     /// reason to outlive its answer.
     #[doc(hidden)]

@@ -2,6 +2,7 @@
 
 use crate::databases::client::Client;
 use crate::databases::database::{BLOCKED, BY_USER, Database, fails, insert, output};
+use crate::databases::proof::with_user;
 use crate::harness::backends::installed;
 use crate::harness::gate::{Gate, Setup};
 use crate::harness::locks::PASSWORD;
@@ -19,11 +20,19 @@ enum Scope {
 const SCOPES: [Scope; 2] = [Scope::Session, Scope::Transaction];
 
 impl Scope {
+    /// All holders have one account, so each can end the session of the last.
     fn setup(self, db: &Database) -> Setup {
-        match self {
-            Scope::Session => db.setup(""),
-            Scope::Transaction => db.pooled_setup(""),
-        }
+        let (keys, resource, token) = match self {
+            Scope::Session => ("", "db", "fencegate.token"),
+            Scope::Transaction => (
+                "scope: transaction",
+                "{ SOURCE: fencing_resource }",
+                "fencing_token",
+            ),
+        };
+        db.setup_with(&[&format!(
+            "name: all, match: {{ user: job }}, resource: {resource}, token: {{ SOURCE: {token} }}, {keys}"
+        )])
     }
 
     /// A holder of `db` in an open transaction, which the gate knows as a client that sends batches.
@@ -103,13 +112,23 @@ fn only_plain_statements_in_a_transaction_share_a_round_trip() {
         }
         client.run("ROLLBACK");
     }
-    let gate = db.setup("").start(trips.port);
+    let gate = Scope::Session.setup(&db).start(trips.port);
     let client = &mut db.holder(&gate, 33);
     trips.are(5, "autocommit", || run_all(client, &[&insert(1); 5]));
 
-    let gate = db.setup("").upstream("proof: false").start(trips.port);
-    let client = &mut Scope::Session.begin(&db, &gate, 33);
-    trips.are(5, "without proof", || run_all(client, &[&insert(1); 5]));
+    for (setup, count, what) in [
+        (
+            Scope::Session.setup(&db).upstream("proof: false"),
+            5,
+            "without proof",
+        ),
+        (db.setup(""), 5, "with any account"),
+        (with_user(db.setup("")), 1, "with the gate's user"),
+    ] {
+        let gate = setup.start(trips.port);
+        let client = &mut Scope::Session.begin(&db, &gate, 33);
+        trips.are(count, what, || run_all(client, &[&insert(1); 5]));
+    }
 }
 
 #[test]
@@ -248,7 +267,7 @@ fn a_reload_that_would_refuse_a_batch_breaks_it_off() {
 fn connector_j_needs_few_round_trips_for_a_batch() {
     let db = Database::mariadb_only();
     let trips = RoundTrips::to(db.port);
-    let gate = db.setup_with(&[BY_USER]).start(trips.port);
+    let gate = with_user(db.setup_with(&[BY_USER])).start(trips.port);
     let url = format!("jdbc:mariadb://127.0.0.1:{}/{}", gate.port, db.name);
     // Each of its two sessions has a login and 3,000 statements.
     trips.are_at_most(200, "two batches", || {

@@ -34,6 +34,7 @@ mod operating;
 mod outages;
 mod patient_stop;
 mod paused_server;
+mod pipelines;
 mod postgres;
 mod programs;
 mod proof;

@@ -2,6 +2,7 @@
 //! Unless a test sets `settle_after`, that time is longer than the test.
 
 mod after_kill;
+mod lost_batches;
 mod other_urls;
 mod own_login;
 mod remote_work;

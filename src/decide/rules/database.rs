@@ -3,6 +3,7 @@
 mod compare;
 mod fence_list;
 mod locks;
+mod sharing;
 mod transaction;
 mod uncompared;
 

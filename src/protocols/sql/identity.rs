@@ -27,6 +27,10 @@ pub(crate) struct Identity {
     /// When the session began, if the server uses numbers again.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub start: String,
+    /// Stands for the session's user, if a server may hide a session from its own user. Gates before 0.11.0 neither write
+    /// nor compare it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
     /// The session's database, if each one has its own parts. Gates before 0.7.0 didn't record it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub database: Option<String>,

@@ -139,6 +139,13 @@ pub(super) fn drop_own_answer(
     Ok(())
 }
 
+/// Puts bytes in front of those in a buffer.
+pub(crate) fn put_before(buffer: &mut Buf, bytes: &[u8]) {
+    let all = [bytes, buffer.filled()].concat();
+    buffer.clear();
+    buffer.end().extend_from_slice(&all);
+}
+
 /// The server's next `len` bytes. They stay in the inbox. If the caller gives up the wait, no byte is lost.
 ///
 /// # Errors

@@ -21,6 +21,7 @@ mod names;
 mod patterns;
 pub mod postgres;
 pub(crate) mod proof;
+mod reach;
 pub(crate) mod room;
 mod session;
 mod settings;
@@ -29,8 +30,8 @@ pub(crate) mod transaction;
 use std::fmt::Debug;
 use std::marker::PhantomData;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
@@ -41,6 +42,7 @@ use self::identity::Identity;
 use self::latest::Latest;
 pub use self::link::{ClientLink, End, Link, read_server, send_server};
 pub(crate) use self::names::{SessionNames, check_login, not_read, shown};
+pub(crate) use self::reach::Reach;
 pub use self::session::Screened;
 pub(crate) use self::session::Session;
 pub use self::settings::{RuleKeys, ServerKeys, SessionKeys, Settings, check};
@@ -89,8 +91,14 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
 
     /// Whether the gate has a user of its own.
     #[doc(hidden)]
-    fn has_user(_options: &Self::Options) -> bool {
-        false
+    fn has_user(options: &Self::Options) -> bool {
+        Self::own_user(options).is_some()
+    }
+
+    /// The name of that user, and what it can end.
+    #[doc(hidden)]
+    fn own_user(_options: &Self::Options) -> Option<(&str, &Reach)> {
+        None
     }
 
     /// The names in `upstream.proof_covers`.
@@ -172,6 +180,16 @@ pub trait Dialect: Debug + Send + Sync + Sized + 'static {
         Upcoming::Early
     }
 
+    /// Whether the message that begins with `piece` could take effect behind earlier ones that the server still works on.
+    #[doc(hidden)]
+    fn commits_ahead(&self, _piece: &[u8], _conversation: &Self::Conversation) -> bool {
+        false
+    }
+
+    /// This piece goes to the server. The conversation has not noted it yet.
+    #[doc(hidden)]
+    fn note_sent(&mut self, _piece: &[u8], _conversation: &Self::Conversation) {}
+
     /// Handles the client's next `len` bytes: a message that may change the session's token or resource.
     /// Nothing is in flight meanwhile.
     fn handle(
@@ -219,6 +237,10 @@ pub struct Core {
     has_told_no_proof: AtomicBool,
     /// The log has said that work can outlive a session.
     has_told_gap: AtomicBool,
+    /// The log has said that requests don't go ahead of their answers.
+    has_told_slow_batches: AtomicBool,
+    /// For each rule: see `proof/ahead.rs`.
+    has_only_account: OnceLock<Box<[OnceLock<bool>]>>,
 }
 
 impl<D: Dialect> Protocol for Database<D> {
@@ -260,6 +282,8 @@ impl<D: Dialect> Protocol for Database<D> {
             why_no_identity: Latest::default(),
             has_told_no_proof: AtomicBool::new(false),
             has_told_gap: AtomicBool::new(false),
+            has_told_slow_batches: AtomicBool::new(false),
+            has_only_account: OnceLock::new(),
         }
     }
 

@@ -4,6 +4,7 @@
 //! everything. The messages of a pipeline share one flight. The flight is asked before each write to the
 //! server, so the end of a message or of a COPY never leaves after a newer holder has come (S5).
 
+mod ahead;
 mod closing;
 mod wait;
 
@@ -197,6 +198,11 @@ impl<'k, D: Dialect> Session<'k, D> {
             let upcoming = self.link.conversation.peek(self.link.client.inbox.filled())?;
             self.wants_client = upcoming == Upcoming::Incomplete;
             match upcoming {
+                Upcoming::Piece(len) if self.holds_back(len) => {
+                    if !self.ask_for_answers() {
+                        return Ok(());
+                    }
+                }
                 Upcoming::Piece(len) => {
                     let is_fenced = self.is_fenced();
                     if self.holder.has_new_rules() && (!is_fenced || self.holder.must_admit_again()) {
@@ -258,25 +264,6 @@ impl<'k, D: Dialect> Session<'k, D> {
         }
     }
 
-    /// The length of an early message that may go under the present flight.
-    ///
-    /// After a lost connection, the server may go on with all these messages, for longer than `settle_after`. So fenced
-    /// ones need a session whose end can be proved.
-    pub(super) fn message_ahead(&mut self) -> Option<usize> {
-        if !self.is_fenced()
-            || self.holder.has_new_rules()
-            || self.has_fences() && self.holder.may_lack_proof()
-        {
-            return None;
-        }
-        let upcoming = self.dialect.send_ahead(&self.holder, &self.link);
-        self.wants_client = upcoming == Upcoming::Incomplete;
-        match upcoming {
-            Upcoming::Piece(len) => Some(len),
-            Upcoming::ForGate(_) | Upcoming::Quit | Upcoming::Incomplete | Upcoming::Early => None,
-        }
-    }
-
     /// The next messages go under this flight.
     #[inline]
     pub(super) fn begin_flight(&mut self, flight: Flight<'k>, is_harmless: bool) {
@@ -291,6 +278,7 @@ impl<'k, D: Dialect> Session<'k, D> {
     pub(super) fn queue(&mut self, len: usize) {
         self.was_at_rest = self.is_server_at_rest();
         let piece = &self.link.client.inbox.filled()[..len];
+        self.dialect.note_sent(piece, &self.link.conversation);
         self.link.conversation.send(piece);
         if self.holder.remote.detaches(piece) {
             self.link.conversation.set_interrupted(true);

@@ -28,6 +28,8 @@ pub struct PostgresConversation {
     may_owe_less: bool,
     /// A batch has begun, and its Sync was not sent yet.
     needs_sync: bool,
+    /// The Executes of that batch whose answers have not ended.
+    executing: u32,
     /// The last batch uses the extended protocol.
     is_extended: bool,
     /// The server has answered something since its last ReadyForQuery.
@@ -145,8 +147,21 @@ impl PostgresConversation {
         self.owed > 0 && self.copy == CopyIn::Nothing && !is_awaited
     }
 
+    /// How many whole batches the server works on, and how many Executes behind them. `None` if a wait for them might
+    /// never end, because the server waits for the client, or may have skipped some.
+    #[inline]
+    pub(super) fn unanswered(&self) -> Option<(u64, u32)> {
+        let is_known = !self.may_owe_less && self.copy == CopyIn::Nothing && !self.is_skipping();
+        is_known.then_some((self.owed, self.executing))
+    }
+
     /// The server has got a whole message of this type.
     fn sent_whole(&mut self, kind: u8) {
+        match kind {
+            b'E' => self.executing = self.executing.saturating_add(1),
+            b'S' | b'Q' | b'F' => self.executing = 0,
+            _ => {}
+        }
         match (kind, self.copy) {
             (b'd' | b'H', _) => {}
             (b'c' | b'f', CopyIn::Data) if self.is_extended => self.copy = CopyIn::Sync,
@@ -175,6 +190,9 @@ impl PostgresConversation {
     /// A message of the server begins. `body` is empty unless the message is one that has to be read.
     fn begin_answer(&mut self, kind: u8, body: &[u8]) -> Result<(), Malformed> {
         self.has_committed &= self.has_answered || matches!(kind, b'S' | b'N' | b'A' | b'Z');
+        if self.owed == 0 && matches!(kind, b'C' | b'I' | b's') {
+            self.executing = self.executing.saturating_sub(1);
+        }
         match (kind, body) {
             (b'Z', &[status]) => {
                 self.transaction = (status != b'I').then_some(status);
@@ -317,6 +335,10 @@ impl Conversation for PostgresConversation {
 
     fn flush(&self) -> Option<&'static [u8]> {
         (self.is_extended && self.copy == CopyIn::Nothing).then_some(b"H\0\0\0\x04")
+    }
+
+    fn due_flush(&self) -> Option<&'static [u8]> {
+        self.flush().filter(|_| self.owed == 0 && self.sending.0 != b'H')
     }
 
     fn error(&self, reason: Reason, text: &str) -> Option<Vec<u8>> {

@@ -189,6 +189,10 @@ impl Killer {
         Killer { user, password, tls }
     }
 
+    pub(super) fn name(&self) -> &str {
+        &self.user
+    }
+
     /// The same user at the server with this URL. A connection may go to its address, and the certificate is for
     /// its name.
     pub(super) fn for_host(&self, server: &Url) -> Killer {

@@ -27,7 +27,7 @@ use crate::gate::Gate;
 use crate::gate::admission::Refusal;
 use crate::gate::upstream::{Conn, Guide, OwnLogin, Search};
 use crate::protocols::sql::{
-    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
+    self, ClientLink, Database, Dialect, End, Holder, Link, Reach, RuleKeys, Screened, ServerKeys, Session,
     SessionKeys, SessionNames, Settings, shown,
 };
 use crate::section;
@@ -82,6 +82,7 @@ section! {
 #[doc(hidden)]
 pub struct Options {
     killer: Option<Killer>,
+    reach: Reach,
     proof: bool,
     proof_covers: Vec<String>,
 }
@@ -112,6 +113,7 @@ impl Dialect for Mysql {
             &[],
             Options {
                 killer,
+                reach: Reach::default(),
                 proof: server.proof,
                 proof_covers,
             },
@@ -126,8 +128,8 @@ impl Dialect for Mysql {
         options.proof
     }
 
-    fn has_user(options: &Options) -> bool {
-        options.killer.is_some()
+    fn own_user(options: &Options) -> Option<(&str, &Reach)> {
+        Some((options.killer.as_ref()?.name(), &options.reach))
     }
 
     fn proof_covers(options: &Options) -> &[String] {

@@ -50,6 +50,7 @@ impl SessionQueries for Mysql {
                 let run = format!("{}-{}", said.now.wrapping_sub(said.age), NameId::of(said.server));
                 return Ok(Identity {
                     instance: Some(said.instance.to_owned()),
+                    user: Some(said.user.to_owned()),
                     ..Identity::new(run, said.id, String::new())
                 });
             }
@@ -58,29 +59,31 @@ impl SessionQueries for Mysql {
         Err(Unanswered::because("the server doesn't say when it has started"))
     }
 
-    /// `SHOW GRANTS` includes the rights of the active roles.
     async fn missing_rights(conn: &mut impl SqlConnection) -> Result<Vec<String>, Unanswered> {
-        let (sufficient, grants) = (
-            conn.ask(RIGHTS_TO_KILL).await?.concat(),
-            conn.ask("SHOW GRANTS").await?,
-        );
-        let global = grants
-            .iter()
-            .filter_map(|grant| grant.strip_prefix("GRANT ")?.split_once(" ON *.* TO "));
-        let mut granted = global.flat_map(|(rights, _)| rights.split(',')).map(str::trim);
-        let may_kill = granted.any(|right| sufficient.split(',').any(|it| it == right));
-        let usual = sufficient.split(',').next().filter(|_| !may_kill);
+        let missing = missing_right(conn, RIGHTS_TO_KILL).await?;
         Ok(Vec::from_iter(
-            usual.map(|right| format!("{right}, PROCESS ON *.*")),
+            missing.map(|right| format!("{right}, PROCESS ON *.*")),
         ))
     }
 
-    async fn end(conn: &mut impl SqlConnection, sessions: &[&Identity]) -> Result<Vec<Finding>, Unanswered> {
+    async fn sees_all(conn: &mut impl SqlConnection) -> Result<bool, Unanswered> {
+        Ok(missing_right(conn, RIGHTS_FOR_SYSTEM_USERS).await?.is_none())
+    }
+
+    async fn end(
+        conn: &mut impl SqlConnection,
+        own: &Identity,
+        sessions: &[&Identity],
+    ) -> Result<Vec<Finding>, Unanswered> {
         let mut findings = Vec::new();
-        for Identity { id, .. } in sessions {
+        for Identity { id, user, .. } in sessions {
             findings.push(match conn.ask(&format!("KILL CONNECTION {id}")).await {
                 Ok(_) => Finding::Alive,
                 Err(Unanswered::Error { code: UNKNOWN, .. }) => Finding::Gone,
+                // It is in a trigger or routine of another definer. A later `KILL` finds it outside.
+                Err(Unanswered::Error { code: DENIED, .. }) if user.is_some() && *user == own.user => {
+                    Finding::Alive
+                }
                 Err(Unanswered::Error { code: DENIED, .. }) => without_right(conn, *id).await?,
                 Err(Unanswered::Error { text, .. }) => Finding::Unprovable(text.into()),
                 Err(broken) => return Err(broken),
@@ -88,6 +91,23 @@ impl SessionQueries for Mysql {
         }
         Ok(findings)
     }
+}
+
+/// `question` lists the rights of which one is enough. Gives the first, if the user has none of them. `SHOW GRANTS`
+/// includes the rights of the active roles.
+async fn missing_right(conn: &mut impl SqlConnection, question: &str) -> Result<Option<String>, Unanswered> {
+    let sufficient = conn.ask(question).await?.concat();
+    let grants = conn.ask("SHOW GRANTS").await?;
+    let global = grants
+        .iter()
+        .filter_map(|grant| grant.strip_prefix("GRANT ")?.split_once(" ON *.* TO "));
+    let mut granted = global.flat_map(|(rights, _)| rights.split(',')).map(str::trim);
+    let has_one = granted.any(|right| sufficient.split(',').any(|it| it == right));
+    let usual = sufficient
+        .split(',')
+        .next()
+        .filter(|it| !it.is_empty() && !has_one);
+    Ok(usual.map(str::to_owned))
 }
 
 /// A user who sees a session, and may not end it, waits for its end.
@@ -114,18 +134,20 @@ struct IdentityRow<'a> {
     now: u64,
     age: u64,
     instance: &'a str,
+    user: &'a str,
     version: &'a str,
     server: &'a str,
 }
 
 impl IdentityRow<'_> {
     fn parse(row: &str) -> Option<IdentityRow<'_>> {
-        let mut parts = row.splitn(6, '|');
+        let mut parts = row.splitn(7, '|');
         Some(IdentityRow {
             id: parts.next()?.parse().ok()?,
             now: parts.next()?.parse().ok()?,
             age: parts.next()?.parse().ok()?,
             instance: parts.next()?,
+            user: parts.next()?,
             version: parts.next()?,
             server: parts.next()?,
         })
@@ -227,13 +249,15 @@ impl Drop for SetAside<'_> {
 /// Copies in containers can have the same names, and start in the same second. So the end of a UUID counts too: the host's
 /// hardware address. Before it stands a random number, which MariaDB keeps for a run, and MySQL only until the clock is set back.
 const IDENTITY: &str = "SELECT CAST(CONVERT(CONCAT_WS('|', CONNECTION_ID(), UNIX_TIMESTAMP(), VARIABLE_VALUE, \
-    RIGHT(UUID(), 12 /*M! + 5 */), \
+    RIGHT(UUID(), 12 /*M! + 5 */), HEX(SUBSTRING_INDEX(USER(), '@', 1)), \
     @@version, @@hostname, @@port, @@global.server_id, @@datadir /*!50700 , @@server_uuid */) USING utf8mb4) AS BINARY) \
     FROM /*M! information_schema.GLOBAL_STATUS */ /*!50700 performance_schema.global_status */ \
     WHERE VARIABLE_NAME = 'Uptime' LIMIT 1";
 /// Each of them lets a user end the sessions of others. Since MariaDB 11.0.1, `SUPER` doesn't.
 const RIGHTS_TO_KILL: &str = "SELECT CONCAT_WS(',', /*M!100502 'CONNECTION ADMIN', */ /*!80000 'CONNECTION_ADMIN', */ \
     IF(1 /*M!110001 - 1 */, 'SUPER', NULL), 'ALL PRIVILEGES')";
+/// Since MySQL 8.0.16, a user needs one of them to end or see the session of a user with `SYSTEM_USER`.
+const RIGHTS_FOR_SYSTEM_USERS: &str = "SELECT CONCAT('' /*!80016 , 'PROCESS,SYSTEM_USER,ALL PRIVILEGES' */)";
 const NO_RIGHT: &str =
     "the old session belongs to another user; set upstream.username to a user with CONNECTION ADMIN";
 /// The errors of `KILL`.

@@ -16,7 +16,7 @@ use crate::protocols::sql::{
 use crate::wire::Malformed;
 use crate::wire::conversation::Conversation;
 use crate::wire::postgres::{
-    FirstPacket, PostgresConversation, SSL_REQUEST, Startup, fatal, first_packet_len, message,
+    FirstPacket, Pipeline, PostgresConversation, SSL_REQUEST, Startup, fatal, first_packet_len, message,
 };
 use crate::wire::report::{PROOF, QUESTION_OPTION};
 
@@ -102,6 +102,7 @@ async fn pass_through(holder: &mut Holder<'_, Postgres>, client: &ClientLink) ->
         cancel_key: None,
         settings: None,
         pooled: None,
+        pipeline: Pipeline::default(),
     };
     let wanted = if holder.has_token() {
         Use::FencedWrite
@@ -173,6 +174,7 @@ async fn open(
         cancel_key: key,
         settings: (!holder.is_per_transaction()).then(|| Box::new(SessionSettings::new(holder))),
         pooled: None,
+        pipeline: Pipeline::default(),
     };
     Ok((session, server, conversation))
 }

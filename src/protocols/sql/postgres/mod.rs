@@ -27,11 +27,11 @@ use crate::gate::Gate;
 use crate::gate::upstream::{Conn, Guide, OwnLogin, Search};
 use crate::marks::keeper::Flight;
 use crate::protocols::sql::{
-    self, ClientLink, Database, Dialect, End, Holder, Link, RuleKeys, Screened, ServerKeys, Session,
+    self, ClientLink, Database, Dialect, End, Holder, Link, Reach, RuleKeys, Screened, ServerKeys, Session,
     SessionKeys, Settings,
 };
 use crate::section;
-use crate::wire::postgres::PostgresConversation;
+use crate::wire::postgres::{Pipeline, PostgresConversation};
 
 /// A session with a PostgreSQL server.
 #[derive(Debug)]
@@ -42,6 +42,7 @@ pub struct Postgres {
     settings: Option<Box<SessionSettings>>,
     /// Only with `scope: transaction`. An idle session has it only if it has prepared something.
     pooled: Option<Box<Pooled>>,
+    pipeline: Pipeline,
 }
 
 section! {
@@ -78,6 +79,7 @@ pub struct PostgresServer {
     keys: ServerKeys,
     username: Option<String>,
     password: Option<OwnPassword>,
+    reach: Arc<Reach>,
     proof_covers: Vec<String>,
     require_password: bool,
 }
@@ -88,6 +90,7 @@ impl PostgresServerKeys {
             password: self.server.own_password(reader, self.password_file.as_deref()),
             keys: self.server,
             username: self.username,
+            reach: Arc::default(),
             proof_covers: Vec::new(),
             require_password: false,
         })
@@ -127,8 +130,8 @@ impl Dialect for Postgres {
         options.upstream.proof
     }
 
-    fn has_user(options: &PostgresKeys) -> bool {
-        options.upstream.username.is_some()
+    fn own_user(PostgresKeys { upstream, .. }: &PostgresKeys) -> Option<(&str, &Reach)> {
+        Some((upstream.username.as_deref()?, &upstream.reach))
     }
 
     fn proof_covers(options: &PostgresKeys) -> &[String] {
@@ -206,6 +209,16 @@ impl Dialect for Postgres {
             Some(settings) => settings.screen(holder, &link.conversation, piece, is_fenced),
             None => Ok(Screened::Fenced),
         }
+    }
+
+    #[inline]
+    fn commits_ahead(&self, piece: &[u8], conversation: &PostgresConversation) -> bool {
+        self.pipeline.commits_ahead(piece, conversation)
+    }
+
+    #[inline]
+    fn note_sent(&mut self, piece: &[u8], conversation: &PostgresConversation) {
+        self.pipeline.note_sent(piece, conversation);
     }
 
     async fn handle(

@@ -58,7 +58,11 @@ impl SessionQueries for Postgres {
         conn.ask(MISSING_RIGHTS).await
     }
 
-    async fn end(conn: &mut impl SqlConnection, sessions: &[&Identity]) -> Result<Vec<Finding>, Unanswered> {
+    async fn end(
+        conn: &mut impl SqlConnection,
+        _own: &Identity,
+        sessions: &[&Identity],
+    ) -> Result<Vec<Finding>, Unanswered> {
         let (start, run) = (exact("backend_start"), exact(RUN));
         // A pooler may send each statement to another server.
         let recorded = sessions.first().map(|it| hex_digits(&it.run)).unwrap_or_default();

@@ -199,14 +199,20 @@ impl SessionCheck {
         }
     }
 
-    /// A session that was ended just now gets a moment to go, because this connection may not be free again.
+    /// A session that was ended just now gets a moment to go, because this connection may not be free again. It gets more
+    /// if its time is over: a raise without a login may have passed it, and then nothing else makes this client wait.
     async fn first_look<D: SessionQueries>(&mut self, conn: &mut impl SqlConnection) -> Result<(), End> {
         let mut cases = self.unresolved();
         let mut fresh = cases.clone();
-        fresh.retain(|case| case.finding().is_none());
-        for _ in 0..LINGERS {
+        let mut overdue = cases.clone();
+        overdue.retain(|case| case.has_settled(Instant::now()));
+        let is_overdue = |case: &Arc<Case>| overdue.iter().any(|other| Arc::ptr_eq(case, other));
+        fresh.retain(|case| case.finding().is_none() || is_overdue(case));
+        for round in 1..=OVERDUE_LINGERS {
             self.look::<D>(conn, cases, false).await?;
-            fresh.retain(|case| case.finding() == Some(Finding::Alive));
+            fresh.retain(|case| {
+                case.finding() == Some(Finding::Alive) && (round < LINGERS || is_overdue(case))
+            });
             if fresh.is_empty() {
                 break;
             }
@@ -357,3 +363,4 @@ const ROUND: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_millis(400);
 const LINGER: Duration = Duration::from_millis(10);
 const LINGERS: usize = 4;
+const OVERDUE_LINGERS: usize = 100;

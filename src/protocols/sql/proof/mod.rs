@@ -6,6 +6,7 @@
 //!
 //! The gate's questions add two round trips to a login to PostgreSQL, and four to MySQL; one less with `proof: false`.
 
+mod ahead;
 mod check;
 mod remote;
 mod servers;
@@ -87,9 +88,15 @@ pub(crate) trait SessionQueries: Dialect {
         conn: &mut impl SqlConnection,
     ) -> impl Future<Output = Result<Vec<String>, Unanswered>> + Send;
 
-    /// Ends these sessions of the connection's server, and gives a finding for each.
+    /// For a user who has these rights: whether it sees the sessions that it still may not end.
+    fn sees_all(_conn: &mut impl SqlConnection) -> impl Future<Output = Result<bool, Unanswered>> + Send {
+        async { Ok(true) }
+    }
+
+    /// Ends these sessions of the connection's server, and gives a finding for each. `own` is the connection's session.
     fn end(
         conn: &mut impl SqlConnection,
+        own: &Identity,
         sessions: &[&Identity],
     ) -> impl Future<Output = Result<Vec<Finding>, Unanswered>> + Send;
 }
@@ -104,6 +111,7 @@ impl Identity {
             instance: None,
             id,
             start,
+            user: None,
             database: None,
             remote_parts: Vec::new(),
         }
@@ -241,13 +249,15 @@ async fn look<D: SessionQueries>(
     let identities: Vec<_> = cases.iter().map(here).collect();
     let sessions: Vec<&Identity> = identities.iter().flatten().collect();
     let mut found = Vec::new();
-    if !sessions.is_empty() && conn.is_free() {
-        found = match D::end(conn, &sessions).await {
+    if let Ok(own) = own
+        && !sessions.is_empty()
+        && conn.is_free()
+    {
+        found = match D::end(conn, own, &sessions).await {
             Ok(found) => found,
             Err(unanswered) => vec![Finding::Unprovable(unanswered.into_reason()?.into()); sessions.len()],
         };
-        let database = own.as_ref().ok().and_then(|own| own.database.as_ref());
-        revoke_if_uncovered::<D>(conn, database, cover, &sessions, &mut found).await?;
+        revoke_if_uncovered::<D>(conn, own.database.as_ref(), cover, &sessions, &mut found).await?;
         conn.tidy().await?;
     }
     let mut found = found.into_iter();

@@ -24,6 +24,10 @@ pub(crate) async fn try_login<
     gate: &Gate<Database<D>>,
     open: impl FnOnce(Upstream) -> F,
 ) -> OwnLogin {
+    let Some((_, reach)) = D::own_user(&gate.settings.options) else {
+        return OwnLogin::Absent;
+    };
+    let mut trial = reach.begin_trial();
     let upstream = &gate.listener.upstream;
     // A wrong login keeps the gate from finding the primary.
     let first = || Some(upstream.at(upstream.url.several()?.hosts.first()?));
@@ -37,8 +41,12 @@ pub(crate) async fn try_login<
     if !D::records_sessions(&gate.settings.options) {
         return OwnLogin::Works;
     }
+    trial.has_logged_in = true;
     match D::missing_rights(&mut conn).await {
-        Ok(rights) => OwnLogin::lacking(&rights),
+        Ok(rights) => {
+            trial.has_rights = rights.is_empty() && matches!(D::sees_all(&mut conn).await, Ok(true));
+            OwnLogin::lacking(&rights)
+        }
         Err(Unanswered::Error { text, .. }) => OwnLogin::Fails(format!(
             "the gate's own user can't read its rights: {text}; {}",
             D::RIGHTS
@@ -88,7 +96,7 @@ async fn by_own_user<D: SessionQueries>(holder: &Holder<'_, D>) -> Proof {
 }
 
 async fn by_client<D: SessionQueries>(conn: &mut impl SqlConnection, own: &Identity) -> Proof {
-    let is_ended = matches!(D::end(conn, &[own]).await, Err(Unanswered::Broken(_)))
+    let is_ended = matches!(D::end(conn, own, &[own]).await, Err(Unanswered::Broken(_)))
         || conn.ask("SELECT 1").await.is_err();
     let works =
         "the job's user may end its own sessions. That is enough while all holders log in as this user";

@@ -39,8 +39,9 @@ impl<D: Dialect> Session<'_, D> {
         }
         let idle_timeout = gate.settings.limits.idle_timeout;
         // While the server takes no more, the gate doesn't read the client.
-        let waits_for_server =
-            self.link.conversation.activity() == Activity::Working || !self.outbox.is_empty();
+        let waits_for_server = self.link.conversation.activity() == Activity::Working
+            || !self.outbox.is_empty()
+            || idle_timeout.is_some() && self.is_holding_back();
         let idle_at = idle_timeout
             .filter(|_| !waits_for_server || self.answer_len > 0)
             .map(|timeout| *self.moved_at.get_or_insert_with(Instant::now) + timeout)

@@ -1,9 +1,9 @@
 //! The gate's own words on the connections of a session: statements for the server whose answers the client doesn't
 //! see, and answers for the client that the server didn't send.
 
-use crate::base::{Buf, Reason};
+use crate::base::Reason;
 use crate::gate::upstream::Conn;
-use crate::protocols::sql::link::{End, drop_own_answer, send_server};
+use crate::protocols::sql::link::{End, drop_own_answer, put_before, send_server};
 use crate::wire::conversation::{Activity, Conversation, Upcoming};
 
 /// The server's side of a session while nothing is relayed. When it is dropped, the relay gets the answers.
@@ -107,13 +107,6 @@ impl<C: Conversation> Drop for Aside<'_, C> {
         *self.answer_len = self.answers.len();
         put_before(&mut self.server.inbox, &self.answers);
     }
-}
-
-/// Puts bytes in front of those in a buffer.
-pub(crate) fn put_before(buffer: &mut Buf, bytes: &[u8]) {
-    let all = [bytes, buffer.filled()].concat();
-    buffer.clear();
-    buffer.end().extend_from_slice(&all);
 }
 
 /// So many bytes of answers wait for a client whose statement is cancelled. With more, its session ends.

@@ -13,10 +13,11 @@ use std::time::Instant;
 
 use tokio::time::timeout;
 
-pub(crate) use self::aside::{Aside, put_before};
+pub(crate) use self::aside::Aside;
 pub(crate) use self::state::{Failure, Handling, Trace, Transaction};
 use super::Dialect;
 use super::holder::Holder;
+pub(crate) use super::link::put_before;
 use super::link::{End, Link};
 use super::proof::ProofState;
 use super::session::{Relay, Session};
@@ -255,6 +256,7 @@ impl<C: Conversation> Transactions<C> {
             let upcoming = session.link.conversation.peek(inbox.filled())?;
             session.wants_client = upcoming == Upcoming::Incomplete;
             let goes_on = match upcoming {
+                Upcoming::Piece(len) if session.holds_back(len) => session.ask_for_answers(),
                 Upcoming::Piece(len) => self.take_piece(session, len).await?,
                 Upcoming::ForGate(len) => Box::pin(self.handle(session, len)).await?,
                 Upcoming::Quit => {

@@ -7,7 +7,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use super::aside::{Aside, put_before};
+use super::aside::Aside;
+use super::put_before;
 use super::state::Failure;
 use super::{Cancelled, Rest, Transactional, Transactions};
 use crate::base::Reason;

@@ -1,0 +1,89 @@
+//! Decides whether a session's requests may go to the server ahead of their answers.
+//!
+//! After a lost connection, the server goes on with all the requests that it has got, and `settle_after` covers only one
+//! (A4). So requests go ahead only if a login can end the session before the next holder writes. That is the gate's own
+//! user, or else the next holder's login, if all holders have the same account.
+
+use std::marker::PhantomData;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
+
+use crate::decide::rules::database::{DatabaseRule, DatabaseRules};
+use crate::gate::Gate;
+use crate::protocols::sql::holder::Holder;
+use crate::protocols::sql::{Database, Dialect};
+
+/// The server and the rules of each listener of one dialect.
+struct Listeners<D> {
+    all: Vec<(String, Arc<DatabaseRules>)>,
+    dialect: PhantomData<D>,
+}
+
+impl<D: Dialect> Holder<'_, D> {
+    /// The first session of a core for which this is false says so in the log.
+    pub(in crate::protocols::sql) fn may_send_ahead(&self) -> bool {
+        let may = !self.may_lack_proof() && (self.is_in_reach_of_own_user() || self.has_only_account());
+        if !may && !self.parts().0.has_told_slow_batches.swap(true, Relaxed) {
+            tracing::info!(
+                listener = &*self.gate().listener.name,
+                "batches and pipelines take more round trips, because no login is known to end their session with proof; \
+                 set upstream.username, or let the rules of a resource match only one user"
+            );
+        }
+        may
+    }
+
+    fn is_in_reach_of_own_user(&self) -> bool {
+        let Some((name, reach)) = D::own_user(&self.gate().settings.options) else {
+            return false;
+        };
+        let is_own = |rule: &DatabaseRule| rule.user_for_server(self.login()) == name;
+        reach.has_all_sessions() || reach.has_own_sessions() && self.rule().is_some_and(is_own)
+    }
+
+    /// Whether each holder of the session's resources logs in at the same server as the same user.
+    fn has_only_account(&self) -> bool {
+        let ((core, _, claims), gate) = (self.parts(), self.gate());
+        let Some(index) = claims.rule() else {
+            return false;
+        };
+        let rules = &gate.settings.rules.rules;
+        let known = core
+            .has_only_account
+            .get_or_init(|| rules.iter().map(|_| OnceLock::new()).collect());
+        if let Some(known) = known[index].get() {
+            return *known;
+        }
+        let listeners = gate.siblings().shared(Listeners::<D>::of);
+        // During a start or a reload, they may be those of another configuration.
+        listeners.include(&gate.settings.rules)
+            && *known[index].get_or_init(|| listeners.have_only_account_of(&rules[index], &core.upstream))
+    }
+}
+
+impl<D: Dialect> Listeners<D> {
+    fn of(gates: Vec<Arc<Gate<Database<D>>>>) -> Self {
+        let all = gates.iter().map(|gate| {
+            (
+                gate.listener.upstream.to_string(),
+                Arc::clone(&gate.settings.rules),
+            )
+        });
+        Listeners {
+            all: all.collect(),
+            dialect: PhantomData,
+        }
+    }
+
+    fn include(&self, rules: &Arc<DatabaseRules>) -> bool {
+        self.all.iter().any(|(_, other)| Arc::ptr_eq(other, rules))
+    }
+
+    fn have_only_account_of(&self, own: &DatabaseRule, upstream: &str) -> bool {
+        let agrees = |(server, rules): &(String, Arc<DatabaseRules>)| {
+            let mut rivals = rules.rules.iter().filter(|rule| rule.may_share_resource(own));
+            rivals.all(|rule| rule.user == own.user && server == upstream)
+        };
+        own.takes_one_user() && self.all.iter().all(agrees)
+    }
+}
