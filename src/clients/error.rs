@@ -145,6 +145,7 @@ impl From<mysql_async::Error> for ClientError {
         let error = match error {
             mysql_async::Error::Server(error) => error,
             mysql_async::Error::Io(mysql_async::IoError::Io(error)) => return error.into(),
+            mysql_async::Error::Other(cause) => return ClientError::InDoubt(io::Error::other(cause)),
             other => return ClientError::InDoubt(io::Error::other(other)),
         };
         let kind = match error.code {

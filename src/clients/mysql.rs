@@ -1,6 +1,7 @@
 //! A connection to one server of MySQL or MariaDB: TLS and the login.
 
-mod secure;
+pub(crate) mod password;
+mod relay;
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -8,18 +9,35 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mysql_async::{ClientIdentity, Conn, Error, IoError, Opts, OptsBuilder, SslOpts};
-use tokio::net::{TcpStream, ToSocketAddrs};
-use tokio::task::JoinSet;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::net::{TcpStream, ToSocketAddrs, UnixStream};
 
-pub(crate) use self::secure::has_automatic_certificate;
+pub(crate) use self::relay::has_automatic_certificate;
 use crate::endpoint::Endpoint;
 use crate::endpoint::tls::Mode;
-use crate::net::dial_with;
+use crate::net::{Stream, dial_with};
 
-/// The cause in an [`Error::Other`] if the account needs a plugin that the library was built without.
+/// The cause in an [`Error::Other`] if the server asks for a plugin that we don't have.
 #[derive(Debug, thiserror::Error)]
-#[error("the account must log in with caching_sha2_password, mysql_native_password or a Unix socket")]
-pub(crate) struct UnknownPlugin;
+#[error(
+    "the server asks for the plugin {0}, which fencegate lacks; use an account with caching_sha2_password, \
+    mysql_native_password, ed25519 or a login by Unix socket. MySQL may also ask that if there is no such account"
+)]
+pub(crate) struct UnknownPlugin(pub String);
+
+/// What happens if the options have TLS, and the server offers none.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TlsNeed {
+    Required,
+    /// The login goes on without it. The server would count a connection that is given up as an error.
+    Preferred,
+}
+
+impl UnknownPlugin {
+    fn named(name: &[u8]) -> UnknownPlugin {
+        UnknownPlugin(name[..name.len().min(64)].escape_ascii().to_string())
+    }
+}
 
 /// TLS that trusts only the authorities in `ca`, if there is such a file. `name` is what the server's certificate
 /// must be for, if that is not the host.
@@ -51,44 +69,45 @@ pub(crate) fn at_local_port(port: u16) -> OptsBuilder {
         .prefer_socket(false)
 }
 
-/// With `patience`, the addresses of a name are tried as in [`dial_with`]. Without it, the library tries one after
-/// the other, and waits for a silent one.
+/// With `patience`, the addresses of a name are tried as in [`dial_with`]. Without it, one is tried after the other, also
+/// behind a silent one.
 pub(crate) async fn log_in(options: Opts, patience: Option<Duration>) -> Result<Conn, Error> {
-    // In a task of its own, because the library panics at a plugin that it was built without.
-    let mut task = JoinSet::new();
-    task.spawn(at_any_address(options, patience));
-    let ended = task.join_next().await.and_then(Result::ok);
-    ended.ok_or_else(|| Error::Other(UnknownPlugin.into()))?
+    log_in_with(options, TlsNeed::Required, patience).await
 }
 
-async fn at_any_address(options: Opts, patience: Option<Duration>) -> Result<Conn, Error> {
-    if options.socket().is_some() {
-        return Conn::new(options).await;
+pub(crate) async fn log_in_with(
+    options: Opts,
+    need: TlsNeed,
+    patience: Option<Duration>,
+) -> Result<Conn, Error> {
+    if let Some(path) = options.socket() {
+        let server = Stream::unix(UnixStream::connect(path).await?);
+        return Box::pin(relay::log_in(server, &options, need)).await;
     }
     let name = (
         options.ip_or_hostname().trim_matches(['[', ']']).to_owned(),
         options.tcp_port(),
     );
     let Some(patience) = patience else {
-        return over_tcp(options, name).await;
+        return over_tcp(&options, need, name).await;
     };
-    let attempt = |address: SocketAddr| {
-        let options = OptsBuilder::from_opts(options.clone()).resolved_ips(Some([address.ip()]));
-        async move {
-            match over_tcp(options.into(), address).await {
-                Err(error @ Error::Io(_)) if !is_of_tls(&error) => Err(error),
-                answered => Ok(answered),
-            }
+    let options = &options;
+    let attempt = |address: SocketAddr| async move {
+        match over_tcp(options, need, address).await {
+            Err(error @ Error::Io(_)) if !is_of_tls(&error) => Err(error),
+            answered => Ok(answered),
         }
     };
     dial_with(name, patience, attempt).await?
 }
 
-async fn over_tcp(options: Opts, address: impl ToSocketAddrs) -> Result<Conn, Error> {
-    match options.ssl_opts() {
-        Some(tls) => Box::pin(secure::log_in(TcpStream::connect(address).await?, &options, tls)).await,
-        None => Conn::new(options).await,
+async fn over_tcp(options: &Opts, need: TlsNeed, address: impl ToSocketAddrs) -> Result<Conn, Error> {
+    let socket = TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+    if let Some(time) = options.tcp_keepalive() {
+        let _best_effort = SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(time));
     }
+    Box::pin(relay::log_in(Stream::tcp(socket), options, need)).await
 }
 
 pub(crate) fn is_of_tls(error: &Error) -> bool {

@@ -16,7 +16,7 @@ use super::tls_options::TlsOptions;
 use super::{Protocol, Reading, Scheme, UrlError};
 use crate::base::percent::encoded;
 use crate::base::url::Host;
-use crate::net::{Stream, dial};
+use crate::net::{Stream, dial, dial_to_send};
 
 #[derive(Clone)]
 pub(crate) struct Place {
@@ -153,6 +153,20 @@ impl Place {
             Protocol::Postgres | Protocol::Mysql => Ok(stream),
             Protocol::Http | Protocol::Redis | Protocol::Tcp => self.start_tls(stream).await,
         }
+    }
+
+    /// Connects without TLS, so that the gate finds these bytes when it accepts the connection.
+    pub(crate) async fn connect_with(&self, first: &[u8]) -> io::Result<Stream> {
+        let mut stream = match &self.address {
+            Address::Unix(_) => self.connect().await?,
+            Address::Tcp { .. } => {
+                let socket = timeout(CONNECT_MAX, dial_to_send(self.host_and_port())).await??;
+                socket.set_nodelay(true)?;
+                Stream::tcp(socket)
+            }
+        };
+        stream.write_all(first).await?;
+        Ok(stream)
     }
 
     /// Whether to use TLS with the gate of a database.

@@ -16,6 +16,7 @@ mod http;
 mod local_tls;
 mod login;
 mod mysql;
+mod mysql_greeting;
 mod nodes;
 mod one_way;
 mod opening;

@@ -6,7 +6,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
+use socket2::SockRef;
+use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio::time::Instant;
 
 use super::race::staggered;
@@ -19,6 +20,20 @@ const PATIENCE_MIN: Duration = Duration::from_secs(1);
 /// Connects to one of the addresses of a name. The caller has to limit the time.
 pub(crate) async fn dial(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
     dial_with(name, PATIENCE_MIN, TcpStream::connect).await
+}
+
+/// As [`dial`], for a caller that sends at once. The last packet of TCP's handshake waits for these bytes, so the peer
+/// has them when it accepts the connection.
+pub(crate) async fn dial_to_send(name: impl ToSocketAddrs) -> io::Result<TcpStream> {
+    let attempt = |address: SocketAddr| async move {
+        let socket = match address {
+            SocketAddr::V4(_) => TcpSocket::new_v4()?,
+            SocketAddr::V6(_) => TcpSocket::new_v6()?,
+        };
+        let _best_effort = SockRef::from(&socket).set_tcp_quickack(false);
+        socket.connect(address).await
+    };
+    dial_with(name, PATIENCE_MIN, attempt).await
 }
 
 /// Does `attempt` with the addresses of a name, in their order, until one succeeds. The other attempts are

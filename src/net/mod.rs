@@ -36,7 +36,7 @@ use tokio::net::{TcpStream, UnixStream};
 pub use self::alarm::Alarm;
 pub(crate) use self::ask::HttpClient;
 pub use self::ask::ask;
-pub(crate) use self::dial::{dial, dial_with};
+pub(crate) use self::dial::{dial, dial_to_send, dial_with};
 pub use self::duplex::Duplex;
 pub use self::session::Session;
 pub(crate) use self::slow_reader::SlowReader;
@@ -181,6 +181,13 @@ impl Stream {
             return false;
         };
         socket.peek(&mut first).await.is_ok() && first == [0x16]
+    }
+
+    /// Whether the kernel has a byte of the peer. The byte is not read.
+    pub(crate) fn has_next_byte(&self) -> bool {
+        self.socket()
+            .peek(&mut [MaybeUninit::uninit()])
+            .is_ok_and(|len| len > 0)
     }
 
     /// The socket of a plain TCP connection, to start TLS on it.

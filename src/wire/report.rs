@@ -8,7 +8,7 @@
 //! | HTTP | a field of each answer | `HEAD`, with a field that names the method | a field |
 //! | Redis | a push, after `FENCE REPORT ON` | `FENCE REPORT WRITE command key`, `FENCE REPORT PROOF` | the reply |
 //! | PostgreSQL | a parameter at the login | a startup option | the login's error |
-//! | MySQL | the end of the login's OK | a connection attribute | the login's error |
+//! | MySQL | the end of the login's OK | a connection attribute, and `mysql/question.rs` | the login's error |
 //! | TCP | the answer to `TO` | `FENCE resource - TO ?` | the answer |
 
 /// Whether a fence would stop a stale holder's write.

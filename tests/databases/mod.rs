@@ -32,6 +32,7 @@ mod mysql;
 mod mysql_passwords;
 mod operating;
 mod outages;
+mod own_logins;
 mod patient_stop;
 mod paused_server;
 mod pipelines;

@@ -15,8 +15,9 @@ use self::answers::Answers;
 use self::commands::{Commands, Kind, Note};
 use self::tls_offer::{TlsOffer, checks_after_login};
 use super::login::changes;
+use super::mysql_greeting::{connect, read};
 use super::one_way::{Broken, OneWay, START_BYTES};
-use super::opening::{HOST_MAX, Link, NotOpened, client_left};
+use super::opening::{Link, NotOpened, client_left};
 use super::relay::{Dialect, relay};
 use super::session::Session;
 use super::sql::{self, Prepared};
@@ -170,7 +171,7 @@ impl Handshake {
         let port = session.port;
         let attempt = || async {
             // The client may be gone after the wait.
-            connect(&port.gate.places)
+            connect(&port.gate.places, Place::connect)
                 .await
                 .inspect_err(|_| session.note_command())
         };
@@ -377,23 +378,6 @@ async fn ends_without_command(commands: &mut OneWay) -> Result<bool, Broken> {
     }
 }
 
-/// Connects to the first gate that greets. The last one may also send an error.
-async fn connect(places: &[Place]) -> io::Result<(Link, &Place)> {
-    let (last, others) = places.split_last().expect("a URL has a host");
-    for place in others {
-        let greeted = async {
-            let mut gate = Link::new(place.connect().await.ok()?);
-            (gate.peek(HEADER + 1).await.ok()?[HEADER] != ERR).then_some(gate)
-        };
-        if let Ok(Some(gate)) = timeout(HOST_MAX, greeted).await {
-            return Ok((gate, place));
-        }
-    }
-    let mut gate = Link::new(last.connect().await?);
-    gate.peek(HEADER + 1).await?;
-    Ok((gate, last))
-}
-
 fn add_token(login: &mut LoginPacket, port: &Port) {
     // The login decides which resource the token is for, and `mysqldump` names its database only later.
     let database = port.gate.resource().split(['?', '#']).next();
@@ -428,12 +412,6 @@ fn switch_to_key(login: &LoginPacket) -> Option<Vec<u8>> {
     let version = &said(b"_client_version")?.1;
     let has_plugin = name == b"libmysql" && matches!(version[..], [b'8' | b'9', b'.', ..]);
     has_plugin.then(|| [&[SWITCH][..], b"sha256_password\0", login.nonce(), &[0]].concat())
-}
-
-/// The payload of the next packet.
-async fn read(from: &mut Link) -> io::Result<Vec<u8>> {
-    let (len, _) = header(from.peek(HEADER).await?).expect("the header has come whole");
-    Ok(from.take(HEADER + len).await?.split_off(HEADER))
 }
 
 const LEFT_EARLY: &str = "a client has left before its login, perhaps because it insists on TLS: ";

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::{Absence, Ports, absence, tcp_greeting};
-use crate::clients::{ClientError, connect, http, in_time, mysql, postgres, redis, variable};
+use super::{Absence, Ports, absence, mysql_greeting, tcp_greeting};
+use crate::clients::{ClientError, connect, http, in_time, postgres, redis, variable};
 use crate::endpoint::{Endpoint, Protocol};
 use crate::hold::DEFAULT_HEADER;
 use crate::hold::presented::Presented;
@@ -15,9 +15,7 @@ use crate::hold::term::Term;
 use crate::hold::verdict::{NO_GATE, Strictness, Target};
 use crate::net::{Stream, dial};
 use crate::report::{LoginKind, Refusal, Report};
-use crate::wire::report::{
-    LOGIN_FIELD, QUESTION_ATTRIBUTE, QUESTION_FIELD, QUESTION_OPTION, REPORT_FIELD, WRITE,
-};
+use crate::wire::report::{LOGIN_FIELD, QUESTION_FIELD, QUESTION_OPTION, REPORT_FIELD, WRITE};
 
 /// A write.
 #[derive(Clone, Copy)]
@@ -231,15 +229,18 @@ impl<'q> Question<'q> {
     }
 
     async fn over_mysql(self, gate: &Endpoint) -> Answer {
-        let port = OwnPort::without_token(gate)?;
-        let user = gate.login().user.unwrap_or_default();
-        let options = mysql::at_local_port(port.number)
-            .user(Some(NOBODY))
-            .db_name(Some(self.name))
-            .connect_attribute(QUESTION_ATTRIBUTE, format!("{WRITE}{user}"));
-        match mysql::log_in(options.into(), None).await {
-            Ok(_) => Ok(Err(NoReport::NoGate)),
-            Err(error) => report_in(port.cause_of(error.into())),
+        let login = gate.login();
+        let database = if self.name.is_empty() {
+            &login.place
+        } else {
+            self.name
+        };
+        let question = format!("{WRITE}{}", login.user.unwrap_or_default());
+        let asking = mysql_greeting::ask(gate, (NOBODY, database), &question);
+        let error = asking.await.map_err(ClientError::at_connect)?;
+        match Refusal::in_sql_error(&error) {
+            Some(refusal) => Err(ClientError::Refused(refusal)),
+            None => Ok(read(Some(&error))),
         }
     }
 }

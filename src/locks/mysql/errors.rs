@@ -29,11 +29,6 @@ impl From<Error> for Trouble {
 pub(super) fn at_login(error: Error, with_tls: bool) -> LoginError {
     let trouble = match &error {
         Error::Driver(DriverError::NoClientSslFlagFromServer) => return LoginError::TlsNotOffered,
-        Error::Driver(
-            DriverError::UnknownAuthPlugin { .. }
-            | DriverError::CleartextPluginDisabled
-            | DriverError::MysqlOldPasswordDisabled,
-        ) => return Trouble::Refused(format!("{error}; {UnknownPlugin}")).into(),
         Error::Other(cause) if cause.is::<UnknownPlugin>() => {
             return Trouble::Refused(cause.to_string()).into();
         }

@@ -6,7 +6,7 @@ use mysql_async::{Conn, Opts, OptsBuilder};
 
 use super::errors;
 use super::settings::{Place, Settings};
-use crate::clients::mysql;
+use crate::clients::mysql::{self, TlsNeed};
 use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
@@ -70,7 +70,11 @@ impl Login {
     }
 
     async fn attempt(&self, with_tls: bool) -> Result<Conn, LoginError> {
-        let logged_in = mysql::log_in(self.options(with_tls), Some(PATIENCE)).await;
+        let need = match self.tls.mode {
+            Mode::Prefer => TlsNeed::Preferred,
+            _ => TlsNeed::Required,
+        };
+        let logged_in = mysql::log_in_with(self.options(with_tls), need, Some(PATIENCE)).await;
         logged_in.map_err(|error| errors::at_login(error, with_tls))
     }
 }

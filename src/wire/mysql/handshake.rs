@@ -48,6 +48,11 @@ impl Greeting {
         &self.version
     }
 
+    /// See [`LoginPacket::nonce`].
+    pub(crate) fn nonce(&self) -> &[u8] {
+        &self.nonce
+    }
+
     /// Whether the server offers TLS.
     #[must_use]
     pub fn offers_tls(&self) -> bool {
@@ -397,19 +402,19 @@ pub(crate) const ASKS_FOR_PASSWORD: [u8; 2] = [MORE_DATA, 4];
 /// A client without TLS answers with this, to get the key with which it encrypts the password.
 pub(crate) const ASKS_FOR_KEY: [u8; 1] = [2];
 
-const NONCE: usize = 20;
-const TLS_REQUEST: usize = 32;
+pub(super) const NONCE: usize = 20;
+pub(super) const TLS_REQUEST: usize = 32;
 const ATTRIBUTES_MAX: usize = 1000;
 
-const WITH_DATABASE: u32 = 1 << 3;
+pub(super) const WITH_DATABASE: u32 = 1 << 3;
 /// zlib and zstd.
 const COMPRESSION: u32 = 1 << 5 | 1 << 26;
-const PROTOCOL_41: u32 = 1 << 9;
+pub(super) const PROTOCOL_41: u32 = 1 << 9;
 const SSL: u32 = 1 << 11;
-const SECURE_CONNECTION: u32 = 1 << 15;
-const PLUGIN: u32 = 1 << 19;
-const ATTRIBUTES: u32 = 1 << 20;
-const LONG_PROOF: u32 = 1 << 21;
+pub(super) const SECURE_CONNECTION: u32 = 1 << 15;
+pub(super) const PLUGIN: u32 = 1 << 19;
+pub(super) const ATTRIBUTES: u32 = 1 << 20;
+pub(super) const LONG_PROOF: u32 = 1 << 21;
 const DEPRECATE_EOF: u32 = 1 << 24;
 const OPTIONAL_METADATA: u32 = 1 << 25;
 const QUERY_ATTRIBUTES: u32 = 1 << 27;

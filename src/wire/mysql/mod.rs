@@ -5,6 +5,7 @@ mod commands;
 mod conversation;
 mod handshake;
 mod lexer;
+mod question;
 mod scanner;
 mod statements;
 mod steps;
@@ -19,6 +20,7 @@ pub(crate) use self::handshake::{
     ASKS_FOR_KEY, ASKS_FOR_PASSWORD, LoginTerms, MORE_DATA, SWITCH, switched_nonce,
 };
 pub use self::handshake::{Greeting, LoginPacket};
+pub(crate) use self::question::{QUESTION_START, rest_of_question};
 pub(crate) use self::statements::COM_RESET_CONNECTION;
 pub use self::statements::{MysqlStatements, Reading};
 pub(crate) use self::steps::listed;

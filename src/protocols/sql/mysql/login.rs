@@ -2,7 +2,7 @@
 //! comparison of the token.
 //!
 //! Even a stale client is logged in first. The server counts logins that are broken off, and would block the
-//! gate's host after `max_connect_errors` of them.
+//! gate's host after `max_connect_errors` of them. For the same reason, a question doesn't reach the server.
 
 use super::Mysql;
 use super::kill::{ServerRun, ServerSession};
@@ -10,8 +10,10 @@ use super::packets::Packets;
 use super::password;
 use super::proof::Borrowed;
 use crate::base::Reason;
+use crate::gate::Protocol;
 use crate::gate::upstream::Conn;
-use crate::protocols::sql::{ClientLink, End, Holder, Link, check_login, proof, room, send_server};
+use crate::protocols::sql::{ClientLink, Database, End, Holder, Link, check_login, proof, room, send_server};
+use crate::wire::Malformed;
 use crate::wire::conversation::Conversation;
 use crate::wire::mysql::{
     ASKS_FOR_PASSWORD, COM_INIT_DB, ERR, Greeting, HEADER, LoginPacket, MysqlConversation, OK, error,
@@ -30,7 +32,12 @@ pub async fn log_in(
             if holder.gate().listener.tls.is_some() {
                 client = holder.start_tls(client).await?;
             }
-            open(holder, packets, (&mut client, server), &greeting).await
+            match server {
+                Some(server) => open(holder, packets, (&mut client, server), &greeting).await,
+                None => answer_question(holder, packets, &mut client, &greeting)
+                    .await
+                    .and(Err(End::Over)),
+            }
         }
         Err(end) => Err(end),
     };
@@ -45,14 +52,39 @@ pub async fn log_in(
         .await
 }
 
-/// Passes the server's greeting on. If the listener has TLS, it also reads the client's request for that.
+/// Greets the client. If the listener has TLS, it also reads the client's request for that. A client that has spoken first
+/// only has a question, and gets no connection to the server.
 async fn greet(
     holder: &Holder<'_, Mysql>,
     packets: &mut Packets,
     client: &mut ClientLink,
+) -> Result<(Option<Conn>, Greeting), End> {
+    let (server, greeting) = if client.stream.has_next_byte() {
+        // `hold --strict` starts no job while the server is down.
+        let probing = <Database<Mysql> as Protocol>::probe(holder.gate());
+        probing.await.map_err(|amiss| End::unreachable(amiss.problem))?;
+        (None, Greeting::for_question())
+    } else {
+        let (server, greeting) = connect(holder, packets, client).await?;
+        (Some(server), greeting)
+    };
+    let has_tls = holder.gate().listener.tls.is_some();
+    packets.send_client(client, &greeting.to_payload(has_tls)).await?;
+    if has_tls && !LoginPacket::asks_for_tls(&packets.read_client(client).await?) {
+        return Err(End::new(
+            Reason::NotAllowed,
+            "this listener needs TLS; turn it on in the client",
+        ));
+    }
+    Ok((server, greeting))
+}
+
+/// The server speaks first, so the gate connects before it knows whether the client is a holder.
+async fn connect(
+    holder: &Holder<'_, Mysql>,
+    packets: &mut Packets,
+    client: &mut ClientLink,
 ) -> Result<(Conn, Greeting), End> {
-    let listener = &holder.gate().listener;
-    // The server speaks first, so the gate connects before it knows whether the client is a holder.
     let mut server = room::connect_for_anyone(holder).await?;
     holder.await_server(&mut server).await?;
     let payload = packets.read_server(&mut server).await?;
@@ -60,21 +92,26 @@ async fn greet(
         return packets.send_client(client, &payload).await.and(Err(End::Over));
     }
     let greeting = Greeting::parse(&payload).map_err(End::unreachable)?;
-    if listener.upstream.tls.is_some() && !greeting.offers_tls() {
+    if holder.gate().listener.upstream.tls.is_some() && !greeting.offers_tls() {
         return Err(End::unreachable(
             "upstream.tls is set, and the server does not offer TLS",
         ));
     }
-    packets
-        .send_client(client, &greeting.to_payload(listener.tls.is_some()))
-        .await?;
-    if listener.tls.is_some() && !LoginPacket::asks_for_tls(&packets.read_client(client).await?) {
-        return Err(End::new(
-            Reason::NotAllowed,
-            "this listener needs TLS; turn it on in the client",
-        ));
-    }
     Ok((server, greeting))
+}
+
+async fn answer_question(
+    holder: &mut Holder<'_, Mysql>,
+    packets: &mut Packets,
+    client: &mut ClientLink,
+    greeting: &Greeting,
+) -> Result<(), End> {
+    let login = LoginPacket::parse(&holder.in_time(packets.read_client(client)).await?, greeting)?;
+    login.check_names()?;
+    holder.present(&login.user, &login.database, login.attributes);
+    let report = holder.asked_report(QUESTION_ATTRIBUTE);
+    let report = report.ok_or(Malformed("the client has not waited for the server's greeting"))?;
+    client.send(&long_error(packets.to_client, &report.text())).await
 }
 
 async fn open(
@@ -132,11 +169,10 @@ pub async fn authenticate(
         .send_server(server, &login.to_payload(server.stream().secured().is_some()))
         .await?;
     if let Some(report) = holder.asked_report(QUESTION_ATTRIBUTE) {
-        holder.in_time(end_password_check(packets, server)).await?;
-        return client
-            .send(&long_error(packets.to_client, &report.text()))
-            .await
-            .and(Err(End::Over));
+        // The answer comes first, because `connection_control` lets each failed login wait longer than the last.
+        let _has_left = client.send(&long_error(packets.to_client, &report.text())).await;
+        let _is_answered = holder.in_time(end_password_check(packets, server)).await;
+        return Err(End::Over);
     }
     let success = holder
         .in_time(relay_password_check(packets, (client, server), login.nonce()))
@@ -202,7 +238,8 @@ async fn use_if_it_exists(
     packets.send_client(client, &answer).await.and(Err(End::Over))
 }
 
-/// Answers for a client that has only asked a question, with an empty password.
+/// Answers with an empty password for a client that has only asked a question, and has not spoken first. `hold` before
+/// 0.11 does that.
 async fn end_password_check(packets: &mut Packets, server: &mut Conn) -> Result<(), End> {
     while !matches!(packets.read_server(server).await?.first(), Some(&(OK | ERR))) {
         packets.send_server(server, &[]).await?;

@@ -6,9 +6,8 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use getrandom::SysRng;
-use rsa::pkcs8::{DecodePublicKey, EncodePublicKey, LineEnding};
-use rsa::traits::PublicKeyParts;
-use rsa::{PrivateKey, PublicKey};
+use rsa::PrivateKey;
+use rsa::pkcs8::{EncodePublicKey, LineEnding};
 use sha1::Sha1;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
@@ -16,6 +15,7 @@ use tokio::time::sleep;
 
 use super::packets::Packets;
 use crate::base::Reason;
+use crate::clients::mysql::password::{KEY_BYTES, encrypt, mixed};
 use crate::gate::upstream::Conn;
 use crate::protocols::sql::{ClientLink, End};
 use crate::wire::mysql::{ASKS_FOR_KEY, ERR, MORE_DATA};
@@ -99,27 +99,11 @@ async fn encrypt_for_server(
     Err(End::new(Reason::NotAllowed, NEEDS_TLS))
 }
 
-/// `None` if `pem` is no RSA key of a safe size, or the secret is too long for it.
-fn encrypt(pem: &[u8], secret: &[u8]) -> Option<Vec<u8>> {
-    let key =
-        PublicKey::from_public_key_pem(str::from_utf8(pem).ok()?.trim_end_matches(['\0', '\n'])).ok()?;
-    key.oaep_encrypt::<Sha1>(secret)
-        .ok()
-        .filter(|_| key.size() >= KEY_BYTES)
-}
-
 /// A client that has a key already sends random bytes, as many as the key has.
 fn is_encrypted(answer: &[u8]) -> bool {
     answer.len().is_multiple_of(128) && str::from_utf8(answer).is_err()
 }
 
-/// The password is XORed with the server's nonce before it is encrypted.
-fn mixed(bytes: &[u8], nonce: &[u8]) -> Vec<u8> {
-    let pairs = bytes.iter().zip(nonce.iter().cycle());
-    pairs.map(|(byte, other)| byte ^ other).collect()
-}
-
-const KEY_BYTES: usize = 256;
 /// Each decryption seems to take this long.
 const DECRYPTION: Duration = Duration::from_millis(50);
 const NO_PASSWORD: [u8; 1] = [0];

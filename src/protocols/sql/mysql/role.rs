@@ -69,9 +69,9 @@ impl From<Error> for PollError {
         let cure = "check upstream.username, upstream.password_file and upstream.tls";
         match error {
             Error::Io(IoError::Io(error)) => error.into(),
-            Error::Other(cause) if cause.is::<UnknownPlugin>() => PollError::Refuses(
-                "upstream.username needs mysql_native_password or caching_sha2_password".into(),
-            ),
+            Error::Other(cause) if cause.is::<UnknownPlugin>() => {
+                PollError::Refuses(format!("for upstream.username, {cause}"))
+            }
             Error::Server(said) if USER_LIMITS.contains(&said.code) => {
                 PollError::UserLimit(PollError::quoted(said.message))
             }

@@ -6,7 +6,7 @@ use mysql_async::{DriverError, Error, Opts, OptsBuilder, SslOpts};
 use regex::Regex;
 
 use super::client::{PASSWORDS, filed_pair, with_login};
-use crate::clients::mysql::{self, COMMAND_DENIED, LOGIN_DENIED, log_in, options_for};
+use crate::clients::mysql::{self, COMMAND_DENIED, LOGIN_DENIED, UnknownPlugin, log_in, options_for};
 use crate::clients::{ClientError, in_time};
 use crate::endpoint::tls::{Mode, Tls};
 use crate::endpoint::{Endpoint, UrlError};
@@ -102,7 +102,9 @@ async fn write(probe: &Probe<'_>, login: &Opts) -> Result<Verdict, Error> {
 }
 
 fn judge(probe: &Probe<'_>, login: &Opts, error: &Error) -> Verdict {
-    if let Error::Driver(DriverError::UnknownAuthPlugin { name }) = error {
+    if let Error::Other(cause) = error
+        && let Some(UnknownPlugin(name)) = cause.downcast_ref()
+    {
         return Verdict::Unknown(format!(
             "the server asks for the plugin {name}, which fencegate lacks. MySQL also does that if there is no such account; \
              then create one for this host with ACCOUNT LOCK"

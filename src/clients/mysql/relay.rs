@@ -1,0 +1,294 @@
+//! Our own TLS for the library of MySQL, which takes neither a stream nor a check of certificates from its caller.
+//!
+//! The library connects to a Unix socket of this process, and a relay carries its packets. The library trusts such a
+//! socket as it trusts TLS, so without TLS the relay encrypts the password. It also keeps from the library the plugins
+//! at which that would panic.
+
+use std::io;
+
+use futures_util::FutureExt;
+use mysql_async::{Conn, DriverError, Error, Opts, OptsBuilder, SslOpts};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpStream, UnixListener};
+
+use super::password::{encrypt, mixed};
+use super::{TlsNeed, UnknownPlugin};
+use crate::base::Buf;
+use crate::net::{Check, Checked, ClientTls, Contents, Duplex, Like, Stream};
+use crate::wire::conversation::Conversation;
+use crate::wire::mysql::{
+    ASKS_FOR_KEY, ASKS_FOR_PASSWORD, ERR, Greeting, HEADER, LOGIN_MAX, MORE_DATA, MysqlConversation, OK,
+    SWITCH, header, packet, switched_nonce,
+};
+
+/// Logs in over a new connection to the server.
+pub(super) async fn log_in(server: Stream, options: &Opts, need: TlsNeed) -> Result<Conn, Error> {
+    let path = format!(
+        "\0fencegate-{:x}",
+        getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?
+    );
+    let listener = UnixListener::bind(&path)?;
+    let local = OptsBuilder::from_opts(options.clone())
+        .ssl_opts(None::<SslOpts>)
+        .socket(Some(path));
+    let relaying = async {
+        let library = Side::of(accept_own(listener).await?);
+        relay(library, Side::of(server), options, need).await
+    };
+    // The first error ends both. So the relay's error is told, and not that the library's socket has closed.
+    let (connection, ()) = tokio::try_join!(Conn::new(local), relaying)?;
+    Ok(connection)
+}
+
+/// Whether the server shows the certificate that MariaDB 11.4 or newer makes at each start. This sends no login.
+pub(crate) async fn has_automatic_certificate(options: &Opts) -> io::Result<bool> {
+    let host = options.ip_or_hostname().trim_matches(['[', ']']);
+    let mut server = Side::of(Stream::tcp(TcpStream::connect((host, options.tcp_port())).await?));
+    let greeting = Greeting::parse(&server.read().await?.1).map_err(|_| not_mysql())?;
+    if !greeting.offers_tls() || memchr::memmem::find(greeting.version(), b"MariaDB").is_none() {
+        return Ok(false);
+    }
+    let mut request = [0; TLS_REQUEST];
+    request[1] = ASKS_FOR_TLS | PROTOCOL_41;
+    server.write(1, &request).await?;
+    let unchecked = load(&SslOpts::default().with_danger_accept_invalid_certs(true), host).await?;
+    let names = unchecked.upgrade(server.stream).await?.peer_names();
+    Ok(names.is_some_and(|names| names.common_name.as_deref() == Some("MariaDB Server")))
+}
+
+/// Any process can reach the socket, and would log in with our certificate.
+async fn accept_own(listener: UnixListener) -> io::Result<Stream> {
+    loop {
+        let (socket, _) = listener.accept().await?;
+        if socket.peer_cred()?.pid() == Some(std::process::id().cast_signed()) {
+            return Ok(Stream::unix(socket));
+        }
+    }
+}
+
+/// Returns after the login. A task then carries the session, until the library or the server closes its side.
+async fn relay(mut library: Side, mut server: Side, options: &Opts, need: TlsNeed) -> Result<(), Error> {
+    let (_, payload) = server.read().await?;
+    if payload.first() == Some(&ERR) {
+        return Ok(library.write(0, &payload).await?);
+    }
+    let greeting = Greeting::parse(&payload).map_err(|_| not_mysql())?;
+    let tls = match options.ssl_opts().filter(|_| options.socket().is_none()) {
+        Some(wanted) if greeting.offers_tls() => Some(load(wanted, options.ip_or_hostname()).await?),
+        Some(_) if need == TlsNeed::Required => return Err(DriverError::NoClientSslFlagFromServer.into()),
+        Some(_) | None => None,
+    };
+    library.write(0, &payload).await?;
+    let (_, mut login) = library.read().await?;
+    let check = PasswordCheck {
+        shift: u8::from(tls.is_some()),
+        nonce: greeting.nonce().to_vec(),
+        takes_clear_text: tls.is_some() || options.socket().is_some(),
+    };
+    if let Some(tls) = tls {
+        let request = login.get_mut(..TLS_REQUEST).ok_or_else(not_mysql)?;
+        request[1] |= ASKS_FOR_TLS;
+        server.write(1, request).await?;
+        server = Side::of(tls.upgrade(server.stream).await?);
+    }
+    server.write(1 + check.shift, &login).await?;
+    if check.run(&mut library, &mut server).await? {
+        tokio::spawn(carry(library, server));
+    }
+    Ok(())
+}
+
+/// The packets between a login and its OK or error.
+struct PasswordCheck {
+    /// How many sequence numbers the relay has used without the library.
+    shift: u8,
+    nonce: Vec<u8>,
+    takes_clear_text: bool,
+}
+
+impl PasswordCheck {
+    /// Returns whether the server has accepted the login.
+    async fn run(mut self, library: &mut Side, server: &mut Side) -> Result<bool, Error> {
+        loop {
+            // The read that loses keeps its bytes in its buffer.
+            let (sequence, mut payload) = tokio::select! {
+                read = library.read() => {
+                    let (sequence, payload) = read?;
+                    server.write(sequence.wrapping_add(self.shift), &payload).await?;
+                    continue;
+                }
+                read = server.read() => read?,
+            };
+            if payload.first() == Some(&SWITCH) {
+                self.switch(&mut payload)?;
+            }
+            library.write(sequence.wrapping_sub(self.shift), &payload).await?;
+            match payload.first() {
+                Some(&kind @ (OK | ERR)) => return Ok(kind == OK),
+                _ if payload.starts_with(&ASKS_FOR_PASSWORD) && !self.takes_clear_text => {
+                    let (_, password) = library.read().await?;
+                    self.send_encrypted(&password, sequence, server).await?;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// The server names another plugin.
+    fn switch(&mut self, payload: &mut Vec<u8>) -> Result<(), Error> {
+        let name = payload[1..].split(|byte| *byte == 0).next().unwrap_or_default();
+        match name {
+            b"mysql_native_password" | b"caching_sha2_password" => {}
+            // The library drops a last zero. This nonce has none behind it, but may end with one.
+            b"client_ed25519" => payload.push(0),
+            _ => return Err(Error::Other(UnknownPlugin::named(name).into())),
+        }
+        self.nonce = switched_nonce(payload).unwrap_or_default().to_vec();
+        Ok(())
+    }
+
+    /// `sequence` is that of the server's request for the password.
+    async fn send_encrypted(&mut self, password: &[u8], sequence: u8, server: &mut Side) -> io::Result<()> {
+        server.write(sequence.wrapping_add(1), &ASKS_FOR_KEY).await?;
+        let (sequence, answer) = server.read().await?;
+        let key = answer.strip_prefix(&[MORE_DATA]);
+        let encrypted = key.and_then(|key| encrypt(key, &mixed(password, &self.nonce)));
+        let encrypted = encrypted.ok_or_else(|| io::Error::other(NEEDS_TLS))?;
+        self.shift = self.shift.wrapping_add(2);
+        server.write(sequence.wrapping_add(1), &encrypted).await
+    }
+}
+
+/// MySQL has no half-closed sessions, and only one side sends at a time.
+async fn carry(library: Side, server: Side) -> io::Result<()> {
+    let mut library = Duplex::new(library.stream, library.inbox);
+    let mut server = Session {
+        stream: Duplex::new(server.stream, server.inbox),
+        has_answered: true,
+    };
+    let (mut request, mut answer) = (vec![0; PIECE_MAX], vec![0; PIECE_MAX]);
+    loop {
+        // The read that loses has taken no byte.
+        let (to, bytes) = tokio::select! {
+            read = library.read(&mut request) => {
+                let len = read?;
+                server.has_answered &= len == 0;
+                (&mut server.stream, &request[..len])
+            }
+            read = server.stream.read(&mut answer) => {
+                let len = read?;
+                server.has_answered = len > 0;
+                (&mut library, &answer[..len])
+            }
+        };
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        to.write_all(bytes).await?;
+        to.flush().await?;
+    }
+}
+
+/// The server's side after the login. A dropped connection of the library sends no `COM_QUIT`, and the server would log
+/// it as aborted. So this sends one, also at the end of the process.
+struct Session {
+    stream: Duplex,
+    /// Otherwise it may wait for a lock, and has to see the end of the connection first.
+    has_answered: bool,
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        if self.has_answered {
+            let quitting = async {
+                self.stream.write_all(MysqlConversation::QUIT).await?;
+                self.stream.flush().await
+            };
+            let _best_effort = quitting.now_or_never();
+        }
+    }
+}
+
+/// Reads the files. Each login does that, so that it gets renewed certificates.
+async fn load(wanted: &SslOpts, host: &str) -> io::Result<ClientTls> {
+    let mut files = Vec::new();
+    files.extend(
+        wanted
+            .root_certs()
+            .first()
+            .map(|file| ("ca_file", "ssl-ca", file.borrow())),
+    );
+    if let Some(own) = wanted.client_identity() {
+        files.extend([
+            ("cert_file", "ssl-cert", own.cert_chain()),
+            ("key_file", "ssl-key", own.priv_key()),
+        ]);
+    }
+    let mut contents = Contents(Vec::new());
+    for (key, option, file) in files {
+        let bytes = file.read().await.map(|bytes| bytes.to_vec());
+        contents.0.push((key, option.into(), bytes));
+    }
+    let checked = match (wanted.accept_invalid_certs(), wanted.skip_domain_validation()) {
+        (true, _) => Checked::Nothing,
+        (false, true) => Checked::Origin,
+        (false, false) => Checked::OriginAndName,
+    };
+    let check = if wanted.disable_built_in_roots() {
+        Check::new
+    } else {
+        Check::with_built_in
+    };
+    let name = wanted
+        .tls_hostname_override()
+        .unwrap_or(host)
+        .trim_matches(['[', ']']);
+    check(&contents, Like::Database, checked)
+        .and_then(|check| ClientTls::of_contents(contents, check, Some(name), None))
+        .map_err(|unfit| {
+            io::Error::new(
+                io::ErrorKind::InvalidData,
+                unfit.for_options("ssl-ca", "ssl-cert"),
+            )
+        })
+}
+
+struct Side {
+    stream: Stream,
+    inbox: Buf,
+}
+
+impl Side {
+    fn of(stream: Stream) -> Side {
+        Side {
+            stream,
+            inbox: Buf::default(),
+        }
+    }
+
+    /// The sequence number and the payload of the next packet.
+    async fn read(&mut self) -> io::Result<(u8, Vec<u8>)> {
+        let head = header(self.stream.fill(&mut self.inbox, HEADER).await?);
+        let (len, sequence) = head.filter(|(len, _)| *len <= LOGIN_MAX).ok_or_else(not_mysql)?;
+        let payload = self.stream.fill(&mut self.inbox, HEADER + len).await?[HEADER..].to_vec();
+        self.inbox.consume(HEADER + len);
+        Ok((sequence, payload))
+    }
+
+    async fn write(&mut self, sequence: u8, payload: &[u8]) -> io::Result<()> {
+        self.stream.write_all(&packet(sequence, payload)).await
+    }
+}
+
+fn not_mysql() -> io::Error {
+    io::Error::other("the server does not speak MySQL's protocol")
+}
+
+const PIECE_MAX: usize = 8 * 1024;
+const NEEDS_TLS: &str = "the password can't be encrypted with the server's RSA key; use TLS";
+/// The request for TLS is the start of the login.
+const TLS_REQUEST: usize = 32;
+/// `CLIENT_SSL`, in the second byte of the capabilities.
+const ASKS_FOR_TLS: u8 = 0x08;
+/// `CLIENT_PROTOCOL_41`, in the same byte.
+const PROTOCOL_41: u8 = 0x02;
