@@ -108,7 +108,8 @@ pub(super) async fn run_command(
     }
     let of_ports = ports.variables().into_iter();
     let of_ports = of_ports.map(|(name, url)| (name, Some(url)));
-    let variables = of_ports.chain(term.variables()).collect();
+    let unset = ports.unset_variable().map(|name| (name, None));
+    let variables = of_ports.chain(unset).chain(term.variables()).collect();
     let spawn = |mut command: Command| {
         command.envs(proxies::exemptions(&plan.vias));
         match &plan.catcher {

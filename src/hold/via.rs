@@ -268,7 +268,11 @@ impl Ports {
         let mut variables = Vec::new();
         for ports in self.by_variable() {
             let numbers: Vec<u16> = ports.iter().map(|port| port.id.number).collect();
-            variables.push((ports[0].variable.clone(), ports[0].gate.local(&numbers)));
+            let mut url = ports[0].gate.local(&numbers);
+            if ports[0].gate.protocol == Protocol::Postgres {
+                url = postgres::direct::overrule_service(url);
+            }
+            variables.push((ports[0].variable.clone(), url));
         }
         let entry = |port: &Arc<Port>| format!("{}={} ", port.id.number, port.gate.origin());
         let mut gates: String = self.ports.iter().map(entry).collect();
@@ -276,6 +280,15 @@ impl Ports {
         gates += &std::env::var(GATES).unwrap_or_default();
         variables.push((GATES.to_owned(), gates));
         variables
+    }
+
+    /// The variable that the command must not inherit.
+    pub(super) fn unset_variable(&self) -> Option<String> {
+        let has_postgres = self
+            .ports
+            .iter()
+            .any(|port| port.gate.protocol == Protocol::Postgres);
+        has_postgres.then(|| postgres::direct::VARIABLE.into())
     }
 
     /// What the judge has found. Call this once, when the ports are closed.
@@ -357,8 +370,7 @@ impl Port {
             return self.deny(client, &denied).await;
         }
         self.report(PortEvent::Used);
-        let speaks_first = matches!(self.gate.protocol, Protocol::Http | Protocol::Postgres);
-        if speaks_first && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
+        if self.gate.protocol == Protocol::Http && matches!(client.peek(1).await, Ok([TLS_HANDSHAKE])) {
             let session = Session::open(self, Some(peer));
             session.expect(Request::prelude("a connection"), ());
             session.note_command();

@@ -43,6 +43,7 @@ pub(crate) use self::obstacle::{Contender, Obstacle, Progress};
 pub(crate) use self::open_error::OpenError;
 pub(crate) use self::password::named_file;
 pub use self::postgres::Server as PostgresServer;
+pub(crate) use self::postgres::is_direct_service as is_direct_postgres_service;
 pub(crate) use self::redis::sentinel_service;
 pub(crate) use self::redis::{RedisDatabase, redis_database};
 pub use self::store_url::StoreUrl;

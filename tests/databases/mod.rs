@@ -23,6 +23,7 @@ mod batches;
 mod cancel_requests;
 mod client;
 pub mod database;
+mod direct_tls;
 mod failover;
 mod full_gate;
 mod late_writes;

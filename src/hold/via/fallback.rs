@@ -2,6 +2,7 @@
 //! work, and connects again without it. That first try is no failure.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -26,6 +27,7 @@ pub(super) struct Fallbacks {
 pub(super) struct TlsTry<'p> {
     port: &'p Port,
     client: Client,
+    peer: Option<SocketAddr>,
     has_come_again: oneshot::Receiver<()>,
 }
 
@@ -43,12 +45,18 @@ impl<'p> TlsTry<'p> {
         TlsTry {
             port,
             client,
+            peer: link.stream.peer_address(),
             has_come_again,
         }
     }
 
     pub(super) fn process(&self) -> Option<i32> {
         self.client
+    }
+
+    /// The client's address. Its socket no longer has it after a reset.
+    pub(super) fn peer(&self) -> Option<SocketAddr> {
+        self.peer
     }
 
     /// The try has failed, and the client knows it. Waits whether the same process connects without TLS.

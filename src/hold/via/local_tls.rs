@@ -34,10 +34,12 @@ fn server_config() -> Option<Arc<ServerConfig>> {
         .with_safe_default_protocol_versions()
         .ok()?
         .with_no_client_auth();
-    builder
+    let mut config = builder
         .with_single_cert(vec![certificate.into()], key.into())
-        .ok()
-        .map(Arc::new)
+        .ok()?;
+    // libpq needs it for `sslnegotiation=direct`. MariaDB's programs name no protocol.
+    config.alpn_protocols = vec![b"postgresql".into()];
+    Some(Arc::new(config))
 }
 
 /// The smallest certificate of RFC 5280, in DER.

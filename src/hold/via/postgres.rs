@@ -2,6 +2,7 @@
 //! answers. A session that is older than the command's term gets the token by a `SET`.
 
 mod batches;
+pub(super) mod direct;
 mod encryption;
 
 use std::io;

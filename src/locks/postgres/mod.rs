@@ -10,8 +10,8 @@ use std::time::Duration;
 
 pub use self::server::Server;
 use self::session::Host;
-pub(crate) use self::settings::PostgresUrlError;
 use self::settings::Settings;
+pub(crate) use self::settings::{PostgresUrlError, is_direct_service};
 use super::naming::Naming;
 use super::sql::{Members, SqlLock};
 use super::{OBSERVER_TTL, Service, variable};

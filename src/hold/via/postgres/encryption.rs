@@ -1,12 +1,17 @@
 //! Answers a client's requests for encryption. Only a program with Go's lib/pq gets TLS: by default that driver insists
-//! on it, and checks no certificate.
+//! on it, and checks no certificate. A client that begins with TLS unasked (`sslnegotiation=direct`) gets it too, because
+//! it can't go on without.
 //!
 //! With TLS, other clients would tell the server that they could bind their login to it, and a server that has TLS itself
 //! takes that for an attack. Nor can the job's URL turn TLS off: scripts append their own query. And `PGSSLMODE` would
 //! turn it off for the job's other servers too.
 
 use std::io;
+use std::net::IpAddr;
 
+use super::direct;
+use crate::endpoint::Place;
+use crate::endpoint::tls::Mode;
 use crate::hold::verdict::Request;
 use crate::hold::via::driver::Driver;
 use crate::hold::via::fallback::{TlsTry, note_plain};
@@ -24,7 +29,9 @@ pub(super) struct Negotiated<'p> {
 
 /// `None` if the client has left.
 pub(super) async fn negotiate(mut client: Link, port: &Port) -> Option<Negotiated<'_>> {
-    let peer = client.stream.peer_address();
+    if client.stream.begins_with_tls().await {
+        return accept_direct(client, port).await;
+    }
     let mut has_asked = false;
     while let Some(request) = take_request(&mut client).await {
         if request == FirstPacket::Gss || std::mem::replace(&mut has_asked, true) {
@@ -33,13 +40,15 @@ pub(super) async fn negotiate(mut client: Link, port: &Port) -> Option<Negotiate
         }
         let tls = TlsTry::begin(&client, port).await;
         // A caught client believes that its TLS reaches the store.
-        let failure = if !port.is_caught() && Driver::LibPq.is_in(tls.process()).await {
+        let gets_tls = direct::is_in_environment() && may_end_tls(port)
+            || !port.is_caught() && Driver::LibPq.is_in(tls.process()).await;
+        let failure = if gets_tls {
             client.send(b"S").await.ok()?;
             if local_tls::accept(&mut client).await.is_ok() {
                 let tls = Some(tls);
                 return Some(Negotiated { client, tls });
             }
-            "a client wants a certificate that it can check"
+            CHECKS_CERTIFICATE
         } else {
             client.send(b"N").await.ok()?;
             if client.peek(1).await.is_ok() {
@@ -47,16 +56,47 @@ pub(super) async fn negotiate(mut client: Link, port: &Port) -> Option<Negotiate
             }
             "a client has asked for TLS, and has left"
         };
-        drop(client);
-        let session = Session::open(port, peer);
-        session.expect(Request::prelude("the login"), ());
-        tls.end(failure, &session).await;
+        end_try(client, tls, port, failure).await;
         return None;
     }
     if !has_asked {
         note_plain(&client, port).await;
     }
     Some(Negotiated { client, tls: None })
+}
+
+async fn accept_direct(mut client: Link, port: &Port) -> Option<Negotiated<'_>> {
+    let tls = TlsTry::begin(&client, port).await;
+    let failure = if !may_end_tls(port) {
+        "a caught client begins with TLS, and the gate's URL doesn't demand TLS"
+    } else if local_tls::accept(&mut client).await.is_ok() {
+        let tls = Some(tls);
+        return Some(Negotiated { client, tls });
+    } else {
+        CHECKS_CERTIFICATE
+    };
+    end_try(client, tls, port, failure).await;
+    None
+}
+
+/// A caught client doesn't know of the local port. So its bytes must not leave this host without TLS.
+fn may_end_tls(port: &Port) -> bool {
+    !port.is_caught() || port.gate.places.iter().all(is_private)
+}
+
+/// Whether the way to this gate has TLS, or stays on this host.
+fn is_private(place: &Place) -> bool {
+    let (host, _) = place.host_and_port();
+    let is_loopback = host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    place.tls_mode == Mode::Require || is_loopback || matches!(&*host, "" | "localhost")
+}
+
+async fn end_try(client: Link, tls: TlsTry<'_>, port: &Port, failure: &str) {
+    let peer = tls.peer();
+    drop(client);
+    let session = Session::open(port, peer);
+    session.expect(Request::prelude("the login"), ());
+    tls.end(failure, &session).await;
 }
 
 /// Any other packet stays in the inbox.
@@ -114,5 +154,6 @@ async fn peek_message(link: &mut Link, kind: u8) -> io::Result<Option<&[u8]>> {
     }
 }
 
+const CHECKS_CERTIFICATE: &str = "a client wants a certificate that it can check";
 /// The start of an Authentication message that lists SASL mechanisms.
 const SASL: &[u8] = &[0, 0, 0, 10];

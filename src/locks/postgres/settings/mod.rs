@@ -297,6 +297,12 @@ fn usual_socket_folder() -> &'static str {
     found.unwrap_or("/tmp")
 }
 
+/// Whether a service in libpq's files has `sslnegotiation=direct`.
+pub(crate) fn is_direct_service(service: &str) -> bool {
+    let options = in_service_file(service, &crate::endpoint::variable);
+    options.is_ok_and(|options| options.get("sslnegotiation") == Some("direct"))
+}
+
 /// The options of a service in the first of libpq's service files that has it.
 fn in_service_file(service: &str, variables: Variables<'_>) -> Result<Options, PostgresUrlError> {
     let own = variables("PGSERVICEFILE").map(PathBuf::from);
