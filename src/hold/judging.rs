@@ -49,6 +49,9 @@ pub(super) async fn judge(outcome: Result<u8, Stop>, ports: &Ports, plan: &Plan<
             for write in review.unrepeated() {
                 say!("warning: a write may be missing, and only --exact makes that an error: {write}");
             }
+            for write in review.assumptions() {
+                say!("warning: a write may be missing: {write}");
+            }
             Ok(0)
         }
     }

@@ -57,6 +57,7 @@ mod transactions_mysql;
 mod transactions_postgres;
 mod transactions_services;
 mod try_again;
+mod unseen_values;
 mod verdicts;
 mod warnings;
 mod without_etcd;

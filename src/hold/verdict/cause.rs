@@ -59,6 +59,18 @@ pub(in crate::hold) enum Unrepeated {
     TooMany { way: String },
 }
 
+/// A failed write that `--exact` takes for repeated, without being sure. It changes no exit code.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "{} at {way} has failed before hold had seen all its values or data. The same command line then sent a write that \
+    begins in the same way, and hold can't know whether the rest is the same",
+    printable(what)
+)]
+pub(in crate::hold) struct Assumed {
+    pub(super) way: String,
+    pub(super) what: String,
+}
+
 /// Writes that the gate or `hold` has turned away.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(in crate::hold) struct Rejection {

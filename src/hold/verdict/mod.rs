@@ -43,7 +43,7 @@ mod turns;
 mod way;
 mod writes;
 
-use self::cause::Unrepeated;
+use self::cause::{Assumed, Unrepeated};
 pub(super) use self::cause::{Cause, Gap, NO_GATE, Warning};
 pub(super) use self::connection::Connection;
 pub(super) use self::contact::Contact;
@@ -144,6 +144,12 @@ impl Review {
     /// What `--exact` objects to, or would object to: at most one for each way.
     pub(super) fn unrepeated(&self) -> impl Iterator<Item = &Unrepeated> {
         self.ways.iter().filter_map(|way| way.unrepeated.as_ref())
+    }
+
+    /// What `--exact` can't know: at most one for each way.
+    pub(super) fn assumptions(&self) -> impl Iterator<Item = &Assumed> {
+        let ways = self.ways.iter().filter(|_| self.strictness == Strictness::Exact);
+        ways.filter_map(|way| way.assumed.as_ref())
     }
 
     fn lack_of_evidence(&self, findings: &Findings) -> Option<Verdict> {

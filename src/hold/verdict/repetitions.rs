@@ -3,7 +3,7 @@
 //! | `hold` has seen | its repetition |
 //! | --- | --- |
 //! | the whole write | a later attempt with the same content. Each attempt repeats one write. If it fails too, it is missing in its place |
-//! | only its start, or its preparation | a later write of the same command line, which begins in the same way and reaches the store |
+//! | only its start, or its preparation | a later write of the same command line, which begins in the same way and reaches the store. Its rest may differ, so `hold` warns |
 //! | only a login or a `BEGIN` | a later one of the same command line |
 //!
 //! A write may fail only after its repetition has ended. So both are collected, and compared from time to time.
@@ -28,6 +28,8 @@ pub(super) struct Repetitions {
     uncompared: usize,
     /// More writes have failed than can be kept.
     pub(super) has_overflowed: bool,
+    /// The name of a loss that counts as repeated, although its repetition has data that it didn't show.
+    pub(super) assumed: Option<String>,
 }
 
 /// A write that a client has sent, or has begun to send.
@@ -59,6 +61,8 @@ enum Wanted {
     /// A write that began before `known_at` has no hash at the length of `seen`. For it, `checkpoint` is enough.
     Prefix {
         seen: Fingerprint,
+        /// A repetition with this as its whole content has nothing unseen.
+        content: Fingerprint,
         checkpoint: Fingerprint,
         known_at: Moment,
     },
@@ -107,6 +111,7 @@ impl Repetitions {
             };
             Wanted::Prefix {
                 seen: Fingerprint::of((command, seen)),
+                content: content.fingerprint(),
                 checkpoint: Fingerprint::of((command, checkpoint)),
                 known_at: now,
             }
@@ -191,6 +196,7 @@ impl Repetitions {
             return self.cuts.clear();
         }
         let mut attempts = Index::of(&self.attempts);
+        let wholes = Index::of(&self.attempts);
         let starts = Index::of(&self.starts);
         let mut preludes = BTreeSet::new();
         // The latest loss has the fewest repetitions to choose from, and can stand for earlier ones of the same prelude.
@@ -199,13 +205,18 @@ impl Repetitions {
             Wanted::Whole(content) => !attempts.take_next(content, loss.since),
             Wanted::Prefix {
                 seen,
+                content,
                 checkpoint,
                 known_at,
             } => {
-                starts.next(seen, loss.since).is_none()
+                let is_missing = starts.next(seen, loss.since).is_none()
                     && starts
                         .next(checkpoint, loss.since)
-                        .is_none_or(|(_, at, _)| at > known_at)
+                        .is_none_or(|(_, at, _)| at > known_at);
+                if !is_missing && wholes.next(content, loss.since).is_none() {
+                    self.assumed.get_or_insert_with(|| loss.what.clone());
+                }
+                is_missing
             }
             Wanted::Prelude(prelude) => {
                 starts.next(prelude, loss.since).is_none() && preludes.insert(prelude)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::cause::{Cause, Doubt, Gap, Rejection, Unrepeated, Warning};
+use super::cause::{Assumed, Cause, Doubt, Gap, Rejection, Unrepeated, Warning};
 use super::connection::{Connection, Context};
 use super::contact::Contact;
 use super::content::Part;
@@ -48,6 +48,7 @@ pub(super) struct Findings {
     pub(super) has_overflowed: bool,
     pub(super) search: Search,
     pub(super) unrepeated: Option<Unrepeated>,
+    pub(super) assumed: Option<Assumed>,
     pub(super) refused_login: Option<Warning>,
     last_trouble: Option<String>,
 }
@@ -185,10 +186,13 @@ impl Way {
             self.note(id, Event::Closed(None), now);
         }
         let mut evidence = self.evidence.take().unwrap_or_default();
+        let mut repetitions = evidence.take_repetitions().unwrap_or_default();
         Findings {
-            unrepeated: evidence
-                .take_repetitions()
-                .and_then(|all| self.unrepeated(all, has_led)),
+            unrepeated: self.unrepeated(&mut repetitions, has_led),
+            assumed: repetitions.assumed.map(|what| Assumed {
+                way: self.label.clone(),
+                what,
+            }),
             label: self.label.clone(),
             kind: self.kind,
             is_used: self.is_used,
@@ -209,7 +213,7 @@ impl Way {
         }
     }
 
-    fn unrepeated(&self, mut repetitions: Repetitions, has_led: bool) -> Option<Unrepeated> {
+    fn unrepeated(&self, repetitions: &mut Repetitions, has_led: bool) -> Option<Unrepeated> {
         let way = self.label.clone();
         match repetitions.first_missing(has_led) {
             Some(loss) => Some(Unrepeated::Write {

@@ -537,6 +537,25 @@ fn under_exact_only_the_same_write_repeats_a_failed_one() {
 }
 
 #[test]
+fn under_exact_a_repetition_of_unseen_values_keeps_the_verdict_and_gives_a_warning() {
+    for (steps, warnings) in [
+        ("prepare; draining; put x; done", 1),
+        ("start x; draining; put xy; done", 1),
+        ("start x; draining; put x; done", 0),
+        ("prepare; bind x; draining; put x; done", 0),
+        ("put x; draining; put x; done", 0),
+    ] {
+        let mut job = Job::with(Strictness::Exact);
+        job.connect(1);
+        steps.split("; ").for_each(|words| step(&mut job, words));
+        let review = job.end(true);
+        assert_eq!(review.verdict(), Verdict::Shown, "{steps}");
+        assert_eq!(review.assumptions().count(), warnings, "{steps}");
+        assert_eq!(run(true, steps).end(true).assumptions().count(), 0, "{steps}");
+    }
+}
+
+#[test]
 fn under_exact_a_failed_transaction_with_more_writes_than_can_be_kept_is_no_success() {
     let mut job = Job::with(Strictness::Exact);
     job.connect(1);
