@@ -1,17 +1,19 @@
 //! A real Redis, and a client that writes its commands by hand.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use tempfile::TempDir;
 
 pub use crate::harness::gate::{fences, waiting};
 
-use crate::harness::backends::{free_port, installed};
+use crate::harness::backends::{free_port, installed, run};
 use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
 use crate::harness::poll::wait_for_start;
 use crate::harness::processes::send_signal;
@@ -63,13 +65,18 @@ impl Server {
     pub fn of(program: &Path, port: u16, lines: &[&str]) -> Server {
         let folder = tempfile::tempdir().unwrap();
         let config = folder.path().join("redis.conf");
+        let program = installed(program.to_str().unwrap());
+        let debug = match major_version(program) {
+            ..7 => "",
+            _ => "enable-debug-command yes",
+        };
         let text = format!(
-            "port {port}\nbind 127.0.0.1\nsave \"\"\ndir {}\nenable-debug-command yes\n{}\n",
+            "port {port}\nbind 127.0.0.1\nsave \"\"\ndir {}\n{debug}\n{}\n",
             folder.path().display(),
             lines.join("\n")
         );
         fs::write(&config, text).unwrap();
-        let child = Command::new(installed(program.to_str().unwrap()))
+        let child = Command::new(program)
             .arg(&config)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -104,6 +111,15 @@ impl Drop for Server {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
+}
+
+fn major_version(program: &str) -> u32 {
+    static KNOWN: Mutex<BTreeMap<String, u32>> = Mutex::new(BTreeMap::new());
+    *KNOWN.lock().unwrap().entry(program.into()).or_insert_with(|| {
+        let printed = run(Command::new(program).arg("--version")).out;
+        let version = printed.split_once(" v=").expect("it prints its version").1;
+        version.split('.').next().unwrap().parse().unwrap()
+    })
 }
 
 /// The program `redis-server` or `valkey-server` that `.ci/setup` has installed from conda-forge. If it is

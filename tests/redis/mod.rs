@@ -27,3 +27,5 @@ mod several_rules;
 mod slow_clients;
 mod transactions;
 mod transactions_ahead;
+mod unknown_keys;
+mod version_6;

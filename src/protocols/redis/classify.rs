@@ -26,10 +26,10 @@ impl Kind {
         let keyless = keys.is_empty();
         let write = command.is_none_or(|command| {
             let is_harmless =
-                || *keys != Keys::Unknown && is_harmless(&command.name) && !is_guarded(&command.name, rules);
+                || !keys.is_unknown() && is_harmless(&command.name) && !is_guarded(&command.name, rules);
             command.writes() || keyless && !command.flags.readonly && !is_harmless()
         });
-        let open = *keys == Keys::Unknown || command.is_none_or(Command::is_script);
+        let open = keys.is_unknown() || command.is_none_or(Command::is_script);
         Kind {
             write,
             undeclared: keyless && open,

@@ -16,7 +16,6 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::error_reply::ErrorReply;
-use super::keys::Keys;
 use super::link::OwnUser;
 use super::run::{INFO, run_id};
 use super::tables;
@@ -24,7 +23,7 @@ use super::{Settings, User};
 use crate::base::{Buf, Reason};
 use crate::clients::redis::Decoder;
 use crate::config::Listener;
-use crate::decide::rules::redis::{Table, Touched};
+use crate::decide::rules::redis::Table;
 use crate::gate::upstream::{Amiss, Conn, NoConn, Pool, Route, Slots, Use};
 use crate::marks::keeper::Flight;
 use crate::observe::paced;
@@ -230,38 +229,6 @@ impl Control {
         .await
     }
 
-    /// The keys of a whole command that the table lacks, or whose keys it can't tell. The server does not
-    /// execute the command.
-    ///
-    /// # Errors
-    /// [`ControlError`].
-    pub async fn keys(&self, words: &[&[u8]]) -> Result<Keys, ControlError> {
-        // The table has a renamed command only under its first name. This question finds it by its new one.
-        let entry = tables::read_one(&self.exchange(&[b"COMMAND", b"INFO", words[0]]).await?);
-        let Some(command) = entry
-            .as_ref()
-            .and_then(|entry| entry.called(words.get(1).copied()))
-        else {
-            return Ok(Keys::Unknown);
-        };
-        match command.touched(words, words.len()) {
-            Touched::Keys(places) => return Ok(Keys::At(places)),
-            // The server knows of no keys, and the question would show the command's words in its logs.
-            _ if command.specs.is_empty() && !command.flags.movable => return Ok(Keys::Unknown),
-            Touched::Unclear | Touched::Later => {}
-        }
-        let question: [&[u8]; 2] = [b"COMMAND", b"GETKEYSANDFLAGS"];
-        let answer = self.exchange(&[&question[..], words].concat()).await?;
-        let keys = matches!(answer, Value::List(_)).then(|| answer.list().iter().map(key).collect());
-        let Some(mut keys): Option<Vec<_>> = keys.flatten() else {
-            return Ok(Keys::Unknown);
-        };
-        if command.understates(keys.iter().map(|(_, changes)| *changes)) {
-            keys.iter_mut().for_each(|(_, changes)| *changes = true);
-        }
-        Ok(Keys::Told(keys))
-    }
-
     /// Ends the blocking command of a client with an error. Nothing happens if the client is not in one.
     ///
     /// # Errors
@@ -295,7 +262,7 @@ impl Control {
         }
     }
 
-    async fn exchange(&self, question: &[&[u8]]) -> Result<Value, ControlError> {
+    pub(super) async fn exchange(&self, question: &[&[u8]]) -> Result<Value, ControlError> {
         let [answer] = self.ask_all([question]).await?;
         Ok(answer)
     }
@@ -445,13 +412,6 @@ async fn read_answer(conn: &mut Conn) -> io::Result<Value> {
         }
         conn.read_more().await?;
     }
-}
-
-/// A key, and whether the command may change it: always, unless the flags say that it only reads.
-fn key(entry: &Value) -> Option<(Vec<u8>, bool)> {
-    let (name, flags) = (entry.list().first()?.text()?, entry.list().get(1)?.list());
-    let reads = flags.iter().any(|flag| flag.text() == Some(b"RO"));
-    Some((name.to_vec(), !reads))
 }
 
 fn refused(what: &'static str, answer: &Value) -> ControlError {

@@ -7,7 +7,7 @@ use super::classify::Kind;
 use super::command::ConnectionCommand;
 use super::control::ControlError;
 use super::credentials::{TOUCHES_SECRETS, touches_secrets};
-use super::keys::Keys;
+use super::keys::{Keys, ask_for_keys};
 use super::sentinel::{NO_SENTINEL, asks_for_addresses};
 use super::{Settings, interactive_control};
 use crate::config::{Credentials, Listener};
@@ -68,7 +68,7 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     };
     lines.add("command", &format!("{name}, {kind}"));
     match &keys {
-        Keys::Unknown => lines.add("keys", "unknown"),
+        keys if keys.is_unknown() => lines.add("keys", "unknown"),
         keys if keys.is_empty() => lines.add("keys", "none"),
         keys => {
             for key in keys.of(&words, write) {
@@ -91,6 +91,9 @@ pub fn explain(listener: &Listener, settings: &Settings, asked: &Asked) -> Resul
     }
     let mut notes = Notes::default();
     rules.extract(&act, keys.of(&words, write), &mut notes);
+    if keys == Keys::Withheld {
+        rules.miss_keys(&act, &mut notes);
+    }
     for claim in notes.claims.all() {
         let rule = &rules.rules[claim.rule];
         let token = match claim.token {
@@ -153,7 +156,7 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
         let command = table.find(words[0], words.get(1).copied());
         let keys = match command.map(|command| command.touched(words, words.len())) {
             Some(Touched::Keys(places)) => Keys::At(places),
-            Some(Touched::Unclear | Touched::Later) | None => control.keys(words).await?,
+            Some(Touched::Unclear | Touched::Later) | None => ask_for_keys(&control, words).await?,
         };
         Ok((table, keys))
     });

@@ -27,14 +27,14 @@ pub fn read_one(reply: &Value) -> Option<Command> {
     command(reply.list().first()?)
 }
 
-/// Name, arity, flags, first, last, step; from version 7 on: categories, tips, key specifications,
-/// subcommands.
+/// Name, arity, flags, first, last, step; from version 6 on: categories; from version 7 on: tips, key
+/// specifications, subcommands.
 fn command(entry: &Value) -> Option<Command> {
     let parts = entry.list();
     let name = String::from_utf8(parts.first()?.text()?.to_ascii_lowercase()).ok()?;
     let at = |index: usize| parts.get(index).and_then(Value::integer);
     let list = |index: usize| parts.get(index).map(Value::list).unwrap_or_default();
-    let flags = flags(list(2));
+    let flags = flags(list(2), list(6));
     let mut command = Command {
         name: name.replace('|', " ").into(),
         flags,
@@ -51,12 +51,18 @@ fn command(entry: &Value) -> Option<Command> {
     Some(command)
 }
 
-fn flags(words: &[Value]) -> Flags {
-    let has = |flag: &[u8]| words.iter().any(|word| word.text() == Some(flag));
+fn flags(words: &[Value], categories: &[Value]) -> Flags {
+    let has = |flag: &[u8]| {
+        words
+            .iter()
+            .chain(categories)
+            .any(|word| word.text() == Some(flag))
+    };
     Flags {
         write: has(b"write"),
         readonly: has(b"readonly"),
-        blocking: has(b"blocking"),
+        // Version 6 has only the category.
+        blocking: has(b"blocking") || has(b"@blocking"),
         movable: has(b"movablekeys"),
     }
 }

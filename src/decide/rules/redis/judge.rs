@@ -7,7 +7,7 @@ use super::{RedisRule, RedisRules};
 use crate::base::{Labels, Reason, TokenFormat};
 use crate::decide::rules::index::{Field, Seen};
 use crate::decide::rules::sent::malformed;
-use crate::decide::rules::verdict::Extracted;
+use crate::decide::rules::verdict::{Extracted, Fault, Objection};
 use crate::decide::rules::{Action, AnyRule, Locks, Sender};
 
 /// The parts of a command that rules read, beside its keys.
@@ -40,6 +40,9 @@ pub(super) const NO_KEY: Key<'static> = Key {
     write: true,
 };
 
+const KEYS_WITHHELD: &str = "the store doesn't say which keys the command writes, and a rule may protect them; \
+                             check its arguments, and give the gate's user +command";
+
 impl RedisRules {
     /// Finds the rules, the resources and the tokens of a command with these keys.
     pub fn judge<'k>(
@@ -67,6 +70,23 @@ impl RedisRules {
         }
         if !self.former.is_empty() {
             self.add_former_names(act, keys, notes);
+        }
+    }
+
+    /// Follows [`RedisRules::extract`] for a command whose keys the server doesn't tell. A write is refused if they could
+    /// have led it to a rule that protects them, unless a rule for unknown keys has taken it.
+    #[cold]
+    pub(crate) fn miss_keys(&self, act: &Act<'_>, notes: &mut Notes) {
+        let taker = self.rule_without_keys(act, &mut notes.captured);
+        let mut earlier =
+            (self.rules.iter()).take_while(|rule| taker.is_none_or(|taker| rule.index < taker.index));
+        let protects = |rule: &RedisRule| rule.takes_command(act.name) && rule.enforces() && !rule.passes();
+        let is_meant = taker.is_some_and(|taker| taker.undeclared_keys);
+        if act.write && !is_meant && earlier.any(protects) {
+            let (write, detail) = (true, KEYS_WITHHELD);
+            notes
+                .claims
+                .object(Objection::new(Fault::Unmatched { write, detail }, None));
         }
     }
 

@@ -302,6 +302,13 @@ impl Command {
         self.flags.write && !changes.any(|changes| changes)
     }
 
+    /// Whether the key specifications find the keys of each call that is well formed.
+    pub(crate) fn is_described_fully(&self) -> bool {
+        let is_whole =
+            |spec: &KeySpec| !spec.incomplete && spec.begin != Begin::Unknown && spec.find != Find::Unknown;
+        !self.specs.is_empty() && self.specs.iter().all(is_whole)
+    }
+
     fn options(&self) -> Option<Options> {
         self.flags.movable.then(|| Options::of(&self.name))?
     }

@@ -12,7 +12,7 @@ use super::room::connect;
 use crate::decide::rules::redis::{Command, RedisRules, Table, Touched};
 use crate::observe::paced;
 use crate::protocols::redis::control::ControlError;
-use crate::protocols::redis::keys::Keys;
+use crate::protocols::redis::keys::{Keys, ask_for_keys};
 
 /// Opens the connection that belongs to this client, unless it is open.
 /// `logs_in`: the command gives a password or a name, so a token may follow.
@@ -110,7 +110,7 @@ pub(super) async fn find_keys(
         }
         Touched::Later | Touched::Unclear => {
             let control = relay.control();
-            ask_control(relay, control.keys(words)).await?
+            ask_control(relay, ask_for_keys(&control, words)).await?
         }
     };
     Ok((table, keys))

@@ -34,6 +34,7 @@ use crate::marks::keeper::{Flight, Refused};
 use crate::protocols::redis::classify::{Kind, only_shows};
 use crate::protocols::redis::command::{lower, may_block};
 use crate::protocols::redis::error_reply::ErrorReply;
+use crate::protocols::redis::keys::Keys;
 use crate::wire::resp::addresses::Listing;
 
 /// Decides about the commands of one connection that may touch data.
@@ -76,6 +77,9 @@ impl Judge {
         let kind @ Kind { write, .. } = Kind::of(command, &keys, rules);
         let act = relay.env.act(name, kind, &relay.profile.identity);
         rules.extract(&act, keys.of(words, write), &mut self.notes);
+        if matches!(keys, Keys::Withheld) {
+            rules.miss_keys(&act, &mut self.notes);
+        }
         if relay.profile.is_reader() {
             if write || !command.is_some_and(only_shows) {
                 return Err(only_reads(name.as_bytes()));
