@@ -17,6 +17,7 @@ mod orders;
 mod outages;
 mod patient_stop;
 mod paused_gate;
+mod paused_writes;
 mod pipelines;
 mod plain;
 mod proof;

@@ -1,12 +1,12 @@
 //! What a session remembers of its last command, which may still block or still be coming.
 //!
 //! Workers of queues exit after an error, so a blocking pop without a token goes on waiting while a new holder comes.
-//! A raise unblocks the pop like any older write. The server's error proves that it has taken nothing, so it goes
+//! A raise unblocks the pop like any older write. Once it is proven that the pop has taken nothing, it goes
 //! back among the client's commands with the rest of its timeout, and is judged like a new one.
 
 use std::time::{Duration, Instant};
 
-use super::pending::{PendingReply, ReplyKind};
+use super::pending::PendingReply;
 use crate::base::pause::Pause;
 use crate::protocols::redis::command::lower;
 use crate::wire::resp::{Frame, write_command};
@@ -37,7 +37,7 @@ impl LastCommand {
     pub(super) fn may_still_run(&self, reply: &PendingReply<'_>, frame: &Frame) -> bool {
         frame.is_broken_off()
             && reply.is_fenced_write()
-            && (self.blocks_in_module || !matches!(reply.kind, ReplyKind::Blocking { .. }))
+            && (self.blocks_in_module || !reply.kind.is_blocking())
     }
 }
 

@@ -53,7 +53,7 @@ impl<'a> PendingReplies<'a> {
         mut flight: Flight<'a>,
         place: Range<u64>,
     ) -> &mut PendingReply<'a> {
-        if matches!(kind, ReplyKind::Blocking { .. }) {
+        if kind.is_blocking() {
             flight.count_as(Work::IdleWrite);
         }
         if self.ownership.is_none() {
@@ -254,7 +254,7 @@ impl<'a> PendingReplies<'a> {
     /// Gives the first request that was not sent whole another flight.
     pub fn renew_next(&mut self, mut flight: Flight<'a>) {
         if let Some(index) = self.next_unsent_index() {
-            if matches!(self.row[index].kind, ReplyKind::Blocking { .. }) {
+            if self.row[index].kind.is_blocking() {
                 flight.count_as(Work::IdleWrite);
             }
             self.row[index].request.flight = flight;
@@ -393,7 +393,7 @@ impl<'a> PendingReplies<'a> {
     // ---- blocking commands
 
     /// Whether the server has got a command that may block for ever, and the gate does not try to end it yet.
-    /// No command is behind it.
+    /// No command of the client is behind it.
     pub fn is_blocked(&self) -> bool {
         let first = self.row.front().filter(|_| self.sent > 0);
         first.is_some_and(|first| matches!(first.kind, ReplyKind::Blocking { unblocking: None }))

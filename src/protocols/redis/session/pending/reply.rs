@@ -47,6 +47,8 @@ pub enum ReplyKind {
     ClientId,
     /// The same, to a `PING` that finds out whether the client is authenticated.
     AuthProbe,
+    /// The same, to the command that shows whether an unblocked one has ended: see `relay/blocking.rs`.
+    UnblockProbe,
     /// The same, to the gate's `AUTH` after a `RESET`.
     Login,
     /// The same, to a question whose whole answer the gate keeps.
@@ -97,6 +99,10 @@ impl ReplyKind {
     /// Whether the reply comes from the server.
     pub fn is_the_servers(&self) -> bool {
         !matches!(self, ReplyKind::Own(_))
+    }
+
+    pub fn is_blocking(&self) -> bool {
+        matches!(self, Self::Blocking { .. })
     }
 
     /// Whether the reply consists of confirmations of subscriptions.
@@ -153,6 +159,7 @@ impl<'a> PendingReply<'a> {
             ReplyKind::Ignored
             | ReplyKind::ClientId
             | ReplyKind::AuthProbe
+            | ReplyKind::UnblockProbe
             | ReplyKind::Login
             | ReplyKind::Question => true,
             ReplyKind::ShardSubscriptions { confirmed, failed } => confirmed || failed || !is_error,

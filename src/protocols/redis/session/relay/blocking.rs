@@ -1,20 +1,32 @@
 //! Ends a blocking command that would delay a raise, a reload or a stop.
+//!
+//! The error of `CLIENT UNBLOCK` doesn't prove that a command has ended. Redis 6.2 and 7.0 also give it, once for each
+//! `CLIENT UNBLOCK`, to a command that waits for the end of `CLIENT PAUSE` or `FAILOVER`. They run that command later,
+//! and then it gets its real reply. So the gate sends a *probe* behind the command, and waits for either reply.
 
 use std::time::{Duration, Instant};
 
 use super::Relay;
 use crate::base::Reason;
 use crate::base::pause::Pause;
+use crate::marks::keeper::Flight;
 use crate::observe::paced;
 use crate::protocols::redis::error_reply::ErrorReply;
 use crate::protocols::redis::proof::parts::ask_modules;
 use crate::protocols::redis::session::last::Pop;
-use crate::protocols::redis::session::pending::PendingReply;
+use crate::protocols::redis::session::pending::{PendingReply, ReplyKind};
+use crate::protocols::redis::session::server::UNBLOCKED;
 use crate::protocols::redis::session::{End, RULES_CHANGED};
+use crate::wire::resp::Frame;
 
 /// `CLIENT UNBLOCK` does nothing if it comes before the command blocks, so it is repeated.
 const UNBLOCK_AGAIN_MIN: Duration = Duration::from_millis(20);
 const UNBLOCK_AGAIN_MAX: Duration = Duration::from_millis(500);
+
+/// No server has this command. So its reply is the same for each user and in each state of the server, and differs from
+/// all replies to a command that blocks. A `PING` could get `NOPERM`, `BUSY` or `LOADING`, just like that command.
+const PROBE: &[u8] = b"*1\r\n$15\r\nfencegate-probe\r\n";
+const REPLY_TO_PROBE: &[u8] = b"-ERR unknown command";
 
 impl<'a> Relay<'a> {
     /// Has the server end the command that blocks.
@@ -47,6 +59,43 @@ impl<'a> Relay<'a> {
             self.meanwhile(tokio::time::sleep(pause)).await?;
         }
         Ok(())
+    }
+
+    /// The first command has got [`UNBLOCKED`].
+    #[cold]
+    pub(super) fn note_unblocked(&mut self, frame: &Frame) -> Result<(), End> {
+        if !self.pending.first().is_some_and(|first| first.kind.is_blocking()) {
+            // Later commands may be on their way, and nothing would tell their replies from a second one to this command.
+            self.client.write();
+            self.log_close("another client has unblocked its command, which may still run");
+            return Err(End::Lost(Reason::UpstreamFailed));
+        }
+        let earlier = self.server.state.unblocked.replace(Box::new(frame.clone()));
+        if earlier.is_none() {
+            // A session that ends needs it too, so this is no `send_own`.
+            let place = self.server.queue(|out| out.extend_from_slice(PROBE));
+            self.pending
+                .push(ReplyKind::UnblockProbe, Flight::unfenced(), place);
+        }
+        Ok(())
+    }
+
+    /// Settles the command that has got the error `unblocked` before this reply, which is its own or the probe's.
+    #[cold]
+    pub(super) fn complete_unblocked(&mut self, unblocked: &Frame, frame: &Frame) {
+        let Some(reply) = self.pending.pop() else {
+            return;
+        };
+        let is_by_another_client = matches!(reply.kind, ReplyKind::Blocking { unblocking: None });
+        if frame.is_error() && is_by_another_client && !reply.muted {
+            self.client.reply(UNBLOCKED);
+        }
+        self.settle(reply, if frame.is_error() { unblocked } else { frame });
+        self.give_own_answers();
+        if frame.starts_with(REPLY_TO_PROBE) {
+            self.pending.pop();
+            self.give_own_answers();
+        }
     }
 
     /// Tells the client why the gate has had its blocking command ended, unless the command goes on.

@@ -11,7 +11,7 @@ use crate::protocols::redis::session::End;
 use crate::protocols::redis::session::client::{OwnElements, Transaction};
 use crate::protocols::redis::session::env::Env;
 use crate::protocols::redis::session::pending::{PendingReply, ReplyKind};
-use crate::protocols::redis::session::server::{Reply, Server};
+use crate::protocols::redis::session::server::{Reply, Server, UNBLOCKED};
 use crate::wire::resp::Frame;
 use crate::wire::resp::addresses::Piece;
 
@@ -110,6 +110,13 @@ impl<'a> Relay<'a> {
 
     /// The reply to a command has come whole.
     fn complete(&mut self, frame: &Frame) -> Result<(), End> {
+        if frame.is_broken_off() && frame.starts_with(UNBLOCKED) {
+            return self.note_unblocked(frame);
+        }
+        if let Some(unblocked) = self.server.state.unblocked.take() {
+            self.complete_unblocked(&unblocked, frame);
+            return Ok(());
+        }
         // The doubt about this write takes the flight, which the rest of its run would still need.
         let shares_flight =
             |first: &PendingReply<'_>| first.followers > 0 && self.last.may_still_run(first, frame);
@@ -136,11 +143,11 @@ impl<'a> Relay<'a> {
     }
 
     /// Settles a command, and notes what its reply says about the connection.
-    fn settle(&mut self, reply: PendingReply<'a>, frame: &Frame) {
+    pub(super) fn settle(&mut self, reply: PendingReply<'a>, frame: &Frame) {
         if let (Some(sent), true) = (reply.sent, reply.is_fenced_write() && !reply.in_transaction) {
             let took = sent.elapsed();
             self.env.gate.metrics.upstream_seconds.observe(took);
-            if !matches!(reply.kind, ReplyKind::Blocking { .. }) {
+            if !reply.kind.is_blocking() {
                 check_duration(&self.env, &self.server, 1, took);
             }
         }
@@ -223,9 +230,7 @@ impl<'a> Relay<'a> {
 
     /// `response_timeout` is over, and the server may still work on the first command.
     pub(super) fn note_timeout(&self) {
-        let is_write = |first: &&PendingReply<'_>| {
-            first.is_fenced_write() && !matches!(first.kind, ReplyKind::Blocking { .. })
-        };
+        let is_write = |first: &&PendingReply<'_>| first.is_fenced_write() && !first.kind.is_blocking();
         if let Some(sent) = self.pending.first().filter(is_write).and_then(|first| first.sent) {
             check_duration(&self.env, &self.server, 1, sent.elapsed());
         }

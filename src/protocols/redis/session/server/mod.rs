@@ -96,6 +96,8 @@ pub struct ConnectionState {
     /// The connection's number at the server, with which a blocking command can be ended. `Some(None)`: it
     /// was asked for and has not come.
     pub client_id: Option<Option<i64>>,
+    /// The blocking command has got [`UNBLOCKED`], and may run all the same: see `relay/blocking.rs`.
+    pub unblocked: Option<Box<Frame>>,
     /// Where the last `ASKING` stands among all bytes for the server.
     pub asking_at: Option<u64>,
     /// The client's login, if the gate keeps it for proof.
@@ -127,6 +129,9 @@ pub enum Reply {
     /// From here on the server sends its writes, and no replies. So the first pending command has its answer.
     Replication,
 }
+
+/// The error of `CLIENT UNBLOCK`.
+pub const UNBLOCKED: &[u8] = b"-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n";
 
 /// How many bytes may wait for a server that takes nothing.
 const OUTBOX_BYTES_MAX: usize = 128 * 1024;
@@ -434,6 +439,14 @@ impl ConnectionState {
         }
         let first = first.filter(|first| first.kind.is_the_servers());
         let is_error = matches!(bytes[0], b'-' | b'!');
+        if is_error && first.is_some_and(|first| first.kind.is_blocking()) {
+            if self.unblocked.is_some() || bytes.starts_with(UNBLOCKED) {
+                return Ok(Some(Recipient::Nobody));
+            }
+            if UNBLOCKED.starts_with(bytes) {
+                return Ok(None);
+            }
+        }
         Ok(Some(
             match first.ok_or(ProtocolError::Unasked)?.is_for_client(is_error) {
                 true => Recipient::Client,
