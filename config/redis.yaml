@@ -19,7 +19,7 @@ listeners:
       # How long a write may still take effect after its reply was lost: at least as long as the longest script runs.
       settle_after: 10s
       # fencegate asks the server about its commands. If the server needs a login for this, set a user. It needs no keys
-      # and only these permissions: +command +command|getkeysandflags +ping +client|unblock
+      # and only these permissions: +command +ping +info +client|id +client|kill +client|unblock
       #username: fencegate
       #password_file: /etc/fencegate/redis-password
       #tls: { ca_file: /etc/fencegate/redis-ca.pem }      # TLS to the server. {} trusts this machine's authorities

@@ -13,6 +13,7 @@ mod late_writes;
 mod living_sessions;
 mod lock_names;
 mod long_pipelines;
+mod lost_pipelines;
 mod orders;
 mod outages;
 mod patient_stop;

@@ -242,6 +242,24 @@ impl Control {
         }
     }
 
+    /// Whether the gate's user may run this harmless command. The server checks that when it queues the command, so
+    /// it runs only if the user may not begin a transaction.
+    pub(super) async fn may_run(&self, command: &[&[u8]]) -> Result<bool, ControlError> {
+        self.in_time(async {
+            let mut held = self.line.connection.lock().await;
+            let mut connection = match held.take() {
+                Some(connection) => connection,
+                None => self.open().await?,
+            };
+            let answers = exchange_all(&mut connection.conn, [&[b"MULTI"], command, &[b"DISCARD"]]).await?;
+            let [began, is_allowed, ended] = answers.map(|answer| !matches!(answer, Value::Error(_)));
+            // In an open transaction, later questions would only be queued.
+            *held = (ended || !began).then_some(connection);
+            Ok(is_allowed)
+        })
+        .await
+    }
+
     /// Asks on a connection of its own, which is closed after the answer.
     pub(super) async fn ask_once(&self, question: &[&[u8]]) -> Result<Value, ControlError> {
         self.in_time(async {

@@ -56,9 +56,10 @@ type Right = (&'static str, &'static [&'static [u8]]);
 
 const RIGHTS: [Right; 3] = [
     ("+info", INFO),
-    ("+client|kill", &[b"CLIENT", b"KILL", b"ID", NOBODY]),
+    ("+client|kill", KILL_NOBODY),
     ("+client|unblock", &[b"CLIENT", b"UNBLOCK", NOBODY]),
 ];
+pub(super) const KILL_NOBODY: &[&[u8]] = &[b"CLIENT", b"KILL", b"ID", NOBODY];
 /// An id that no client has.
 const NOBODY: &[u8] = b"9223372036854775807";
 const NO_TABLE: &str = "the gate's own user may not ask which keys a command has; grant it +command";

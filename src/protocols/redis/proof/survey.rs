@@ -6,10 +6,12 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 
 use super::identity::{CLIENT_ID, client_id};
-use super::parts::{HELLO, modules_after};
+use super::own_login::KILL_NOBODY;
+use super::parts::{ENTERPRISE, HELLO, modules_after, other_product};
 use crate::config::Cover;
 use crate::protocols::redis::control::{Control, ControlError};
 use crate::protocols::redis::run::{INFO, run_id};
+use crate::wire::resp::Value;
 
 /// What one core knows of the backend at one address.
 #[derive(Debug, Default)]
@@ -19,6 +21,8 @@ pub(in crate::protocols::redis) struct Survey {
     /// Sessions that need a new result share one attempt.
     asking: tokio::sync::Mutex<()>,
     rights: Mutex<Option<Rights>>,
+    /// The run at which the gate's own user was last seen to have the right to end sessions, and when.
+    kill_right: Mutex<Option<(String, Instant)>>,
 }
 
 /// Whether the clients' users may ask who their connections are.
@@ -38,12 +42,16 @@ pub(in crate::protocols::redis) enum Surveyed {
         control: Option<(String, i64)>,
         /// See `parts.rs`.
         modules: Vec<String>,
+        /// The gate's own user can end sessions.
+        may_kill: bool,
     },
     /// It has closed the connection.
     Closes,
 }
 
 const VALID_FOR: Duration = Duration::from_secs(10);
+/// It is longer, because the question takes a round trip of its own.
+const KILL_RIGHT_VALID_FOR: Duration = Duration::from_secs(300);
 
 impl Surveyed {
     /// False if it describes another run of the server than the one that `control` is for.
@@ -69,7 +77,7 @@ impl Survey {
                 if let Some(surveyed) = self.valid_for(control) {
                     return Ok(surveyed);
                 }
-                let surveyed = ask(control).await?;
+                let surveyed = self.ask(control).await?;
                 *self.latest.lock() = Some((Instant::now() + VALID_FOR, surveyed.clone()));
                 Ok(surveyed)
             })
@@ -95,21 +103,36 @@ impl Survey {
         let (until, surveyed) = self.latest.lock().clone()?;
         (Instant::now() < until && surveyed.fits(control)).then_some(surveyed)
     }
-}
 
-async fn ask(control: &Control) -> Result<Surveyed, ControlError> {
-    let (answers, modules) = match control.ask_all([CLIENT_ID, INFO, HELLO]).await {
-        Ok([id, info, hello]) => (Ok([id, info]), modules_after(&hello, control).await.ok()),
-        // It may have closed the connection only for `HELLO`.
-        Err(ControlError::Broken(_)) => (control.ask_all([CLIENT_ID, INFO]).await, None),
-        Err(error) => return Err(error),
-    };
-    match answers {
-        Ok([id, info]) => Ok(Surveyed::Replies {
-            control: run_id(&info).zip(client_id(&id)),
-            modules: modules.unwrap_or_else(|| vec![Cover::UNLISTED.into()]),
-        }),
-        Err(ControlError::Broken(_)) => Ok(Surveyed::Closes),
-        Err(error) => Err(error),
+    async fn ask(&self, control: &Control) -> Result<Surveyed, ControlError> {
+        let (answers, modules) = match control.ask_all([CLIENT_ID, INFO, HELLO]).await {
+            Ok([id, info, hello]) => (Ok([id, info]), modules_after(&hello, control).await.ok()),
+            // It may have closed the connection only for `HELLO`.
+            Err(ControlError::Broken(_)) => (control.ask_all([CLIENT_ID, INFO]).await, None),
+            Err(error) => return Err(error),
+        };
+        match answers {
+            Ok([id, info]) => Ok(Surveyed::Replies {
+                control: run_id(&info).zip(client_id(&id)),
+                modules: modules.unwrap_or_else(|| vec![Cover::UNLISTED.into()]),
+                may_kill: self.may_kill(control, &info).await,
+            }),
+            Err(ControlError::Broken(_)) => Ok(Surveyed::Closes),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// `info` is the server's answer to [`INFO`]. Proof ends no session without that, and none at Redis Enterprise.
+    async fn may_kill(&self, control: &Control, info: &Value) -> bool {
+        let Some(run) = run_id(info).filter(|_| other_product(info).as_deref() != Some(ENTERPRISE)) else {
+            return false;
+        };
+        let is_valid = |(known, at): &(String, Instant)| *known == run && at.elapsed() < KILL_RIGHT_VALID_FOR;
+        if self.kill_right.lock().as_ref().is_some_and(is_valid) {
+            return true;
+        }
+        let may_kill = control.may_run(KILL_NOBODY).await.unwrap_or(false);
+        *self.kill_right.lock() = may_kill.then(|| (run, Instant::now()));
+        may_kill
     }
 }

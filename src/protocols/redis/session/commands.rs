@@ -129,7 +129,11 @@ async fn decide<'a>(relay: &mut Relay<'a>, judge: &mut Judge, received: &Receive
     if let Some(command) = command.filter(|_| is_whole) {
         connection::check_misplaced_token(relay, command, words)?;
     }
+    let has_fenced_write = relay.profile.transaction.as_ref().is_some_and(|open| open.write);
     match command {
+        Some(ConnectionCommand::Exec) if has_fenced_write && relay.is_too_far_ahead(received.len) => {
+            Err(NotSent::AwaitsReplies)
+        }
         Some(ConnectionCommand::Fence)
             if is_whole
                 && relay.profile.transaction.is_none()
@@ -283,7 +287,7 @@ fn hold_back(
     match not_sent {
         NotSent::Refused(error) => relay.refuse(&error),
         NotSent::Error(text) => answer_error(relay, &text),
-        NotSent::AwaitsAuth => return Ok(Disposition::Postponed),
+        NotSent::AwaitsReplies => return Ok(Disposition::Postponed),
         NotSent::NeedsMore => match relay.server.state.is_authenticated {
             None => return Ok(Disposition::Postponed),
             Some(true) if command.may_grow() => return Ok(Disposition::NeedsMore),

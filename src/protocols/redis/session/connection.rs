@@ -146,7 +146,7 @@ async fn decide_exec<'a>(relay: &mut Relay<'a>, judge: &mut Judge, behind: &[u8]
                     None => return Ok(Decision::Done),
                 },
                 // These come only from a client without the server's password.
-                Err(NotSent::Error(_) | NotSent::NeedsMore | NotSent::AwaitsAuth) => {
+                Err(NotSent::Error(_) | NotSent::NeedsMore | NotSent::AwaitsReplies) => {
                     b"-NOAUTH Authentication required.\r\n".to_vec()
                 }
             }

@@ -32,8 +32,8 @@ pub(super) enum NotSent {
     Error(Cow<'static, str>),
     /// Its keys have not come yet.
     NeedsMore,
-    /// It is not known yet whether the client is authenticated.
-    AwaitsAuth,
+    /// Only a reply tells whether the client is authenticated, or the command would be too far ahead of the replies.
+    AwaitsReplies,
     /// The whole session ends.
     End(End),
 }

@@ -37,7 +37,8 @@ struct Batch<'b, 'a, const IS_LONG: bool> {
     profile: &'b Profile,
     pending: &'b mut PendingReplies<'a>,
     used: &'b mut Used,
-    is_recorded: bool,
+    /// See [`Relay::write_limit`]. It is 0 until the session is recorded.
+    write_limit: u64,
     /// The rule of the last commands with one claim, and whether they had a token.
     last: (usize, bool),
     /// How many of them are not counted yet.
@@ -82,9 +83,13 @@ impl FastPath {
         let mut batch = Batch::<IS_LONG> {
             env,
             profile,
+            write_limit: if judge.record.is_done() {
+                relay.write_limit()
+            } else {
+                0
+            },
             pending: &mut relay.pending,
             used: &mut judge.used,
-            is_recorded: judge.record.is_done(),
             last: (0, true),
             uncounted: 0,
             shared: None,
@@ -163,7 +168,10 @@ impl<const IS_LONG: bool> Batch<'_, '_, IS_LONG> {
         }
         rules.extract(act, iter::once(key), notes);
         self.carry_out(&notes.claims, act.write, place)?;
-        *precedent = rules.precedent(act, &notes.claims);
+        // A command with a precedent is not checked against the limit.
+        if !act.write || self.write_limit == u64::MAX {
+            *precedent = rules.precedent(act, &notes.claims);
+        }
         Some(())
     }
 
@@ -213,7 +221,7 @@ impl<const IS_LONG: bool> Batch<'_, '_, IS_LONG> {
             }
             // Refusals have to be logged, also those of a rule that only observes.
             Verdict::Refuse(_) | Verdict::Observe => return None,
-            Verdict::Compare if claims.is_observed() || write && !self.is_recorded => return None,
+            Verdict::Compare if claims.is_observed() || write && place.end > self.write_limit => return None,
             Verdict::Compare if claims.all().len() == 1 => self.admit_one(claims.get(0)?, write, place)?,
             Verdict::Compare => {
                 self.used.note_all(claims, identity);

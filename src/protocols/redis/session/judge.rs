@@ -86,6 +86,13 @@ impl Judge {
             }
             self.notes.claims.forget_tokens();
         }
+        let writes_now = write && relay.profile.transaction.is_none();
+        if writes_now
+            && relay.is_too_far_ahead(received.len)
+            && self.notes.claims.verdict() == Verdict::Compare
+        {
+            return Err(NotSent::AwaitsReplies);
+        }
         let (claims, warnings) = (&self.notes.claims, &relay.env.gate.decisions(None).warnings);
         let uncompared = (claims.is_uncompared() && act.identity.carries_token())
             .then(|| warnings.sample(|| rules.miss(&act, keys.of(words, write), claims)));
@@ -113,7 +120,7 @@ impl Judge {
             return Ok(Decision::Again);
         }
         relay.last.retries = None;
-        if !matches!(compared, Err(NotSent::AwaitsAuth | NotSent::End(_))) {
+        if !matches!(compared, Err(NotSent::AwaitsReplies | NotSent::End(_))) {
             self.note_observed(relay, name);
         }
         let (flight, resources) = compared.map_err(|not_sent| match not_sent {
@@ -147,7 +154,6 @@ impl Judge {
             ask_for_client_id(relay);
             relay.server.state.asking_at = Some(relay.server.end());
         }
-        let writes_now = write && relay.profile.transaction.is_none();
         relay.last.writes_without_token = writes_now && self.notes.claims.writes_without_token();
         relay.last.writes_by_lock = writes_now && relay.profile.identity.names_a_lock();
         relay.open.set_loose(may_block && relay.last.writes_without_token);

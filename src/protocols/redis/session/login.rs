@@ -49,7 +49,7 @@ pub(super) fn check_login(relay: &Relay<'_>) -> Result<(), NotSent> {
     match relay.server.state.is_authenticated {
         Some(true) => Ok(()),
         Some(false) => Err(NotSent::Error("NOAUTH Authentication required.".into())),
-        None => Err(NotSent::AwaitsAuth),
+        None => Err(NotSent::AwaitsReplies),
     }
 }
 

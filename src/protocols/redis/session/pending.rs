@@ -130,6 +130,12 @@ impl<'a> PendingReplies<'a> {
         self.row.iter().any(|reply| reply.kind.is_the_servers())
     }
 
+    /// Where the oldest request begins that has no reply.
+    pub fn unanswered_from(&self) -> Option<u64> {
+        let oldest = self.row.iter().find(|reply| reply.kind.is_the_servers());
+        oldest.map(|oldest| oldest.request.begins)
+    }
+
     /// Whether no reply of the server is to come behind the first one.
     pub fn awaits_only_first(&self) -> bool {
         !self.row.iter().skip(1).any(|reply| reply.kind.is_the_servers())

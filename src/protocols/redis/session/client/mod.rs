@@ -75,7 +75,7 @@ pub struct ReceivedCommand {
     bytes: Buf,
     parser: Requests,
     /// Its length; `None` where only a part has come.
-    len: Option<usize>,
+    pub len: Option<usize>,
 }
 
 /// What the caller has done with a command.

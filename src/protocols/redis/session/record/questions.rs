@@ -124,7 +124,12 @@ pub(super) async fn learn(relay: &mut Relay<'_>, rights: Rights) -> Result<Learn
         Some(Surveyed::Replies { control, .. }) if control == Some((run_id.clone(), id)) => {
             return Ok(Learned::Never(SHARED));
         }
-        Some(Surveyed::Replies { modules, .. }) => modules,
+        Some(Surveyed::Replies {
+            modules, may_kill, ..
+        }) => {
+            relay.server.is_killable = may_kill;
+            modules
+        }
         Some(Surveyed::Closes) | None => vec![Cover::UNLISTED.into()],
     };
     relay.server.state.client_id = Some(Some(id));

@@ -4,6 +4,7 @@ mod blocking;
 mod cut;
 mod outage;
 mod replies;
+mod send_ahead;
 mod transaction;
 mod wait;
 

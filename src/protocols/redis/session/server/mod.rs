@@ -52,6 +52,8 @@ pub struct Server {
     pub resumed_at: Option<Instant>,
     /// The end of this connection at the server would prove that its writes have settled.
     pub is_provable: bool,
+    /// The gate's own user may end this connection at the server.
+    pub is_killable: bool,
     /// When the socket took bytes last, or a request was put into an empty outbox.
     pub taken_at: Option<Instant>,
     /// Until then, a write that has its reply may still take effect.
