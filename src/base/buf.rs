@@ -156,6 +156,13 @@ impl Buf {
         }
     }
 
+    /// Frees the unused memory of a buffer that has grown beyond [`BUF_MAX`].
+    pub(crate) fn shrink(&mut self) {
+        if self.capacity() > BUF_MAX {
+            (self.data, self.start) = (self.filled().to_vec(), 0);
+        }
+    }
+
     /// Takes the memory out of an empty buffer.
     pub fn take_room(&mut self) -> Vec<u8> {
         debug_assert!(self.is_empty());

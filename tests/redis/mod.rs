@@ -9,6 +9,7 @@ mod failover;
 mod forgetting;
 mod full_gate;
 mod ignored_tokens;
+mod large_commands;
 mod late_writes;
 mod living_sessions;
 mod lock_names;

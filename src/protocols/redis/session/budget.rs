@@ -1,9 +1,10 @@
-//! The memory that long pipelines borrow beyond their connection's own share. All connections of the process borrow
-//! from one budget, `max_pipeline_bytes`.
+//! The memory that long pipelines, large commands and large transactions borrow beyond their connection's own share. All
+//! connections of the process borrow from one budget, `max_pipeline_bytes`.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::Context;
+use std::time::{Duration, Instant};
 
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -15,7 +16,10 @@ pub(super) struct Loan(usize);
 /// A connection whose commands wait in borrowed memory.
 #[derive(Debug, Default)]
 pub(super) struct Borrower {
+    /// The size of its backlog.
     bytes: AtomicUsize,
+    /// Since when its reservation waits for a client that makes no progress.
+    stalled_since: Mutex<Option<Instant>>,
     is_evicted: AtomicBool,
     waker: AtomicWaker,
 }
@@ -23,6 +27,9 @@ pub(super) struct Borrower {
 // The counts guard no other memory, so they need no ordering.
 static LENT: AtomicUsize = AtomicUsize::new(0);
 static BORROWERS: Mutex<Vec<Weak<Borrower>>> = Mutex::new(Vec::new());
+
+/// If others need the memory, a stalled client keeps its reservation for this long.
+const STALL_MAX: Duration = Duration::from_secs(3);
 
 impl Loan {
     /// `None` if all loans together would then be above `limit`.
@@ -57,6 +64,31 @@ impl Borrower {
             .filter_map(Weak::upgrade)
             .max_by_key(|other| other.bytes());
         largest.filter(|other| other.bytes() > self.bytes())
+    }
+
+    /// Evicts all connections that have been stalled for too long. False if there is none.
+    pub(super) fn evict_stalled() -> bool {
+        let is_late = |other: &Arc<Borrower>| {
+            other
+                .stalled_since
+                .lock()
+                .is_some_and(|since| since.elapsed() > STALL_MAX)
+        };
+        let late: Vec<_> = BORROWERS
+            .lock()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(is_late)
+            .collect();
+        for other in &late {
+            other.set_stalled_since(None);
+            other.evict();
+        }
+        !late.is_empty()
+    }
+
+    pub(super) fn set_stalled_since(&self, since: Option<Instant>) {
+        *self.stalled_since.lock() = since;
     }
 
     fn bytes(&self) -> usize {

@@ -31,6 +31,8 @@ pub(super) async fn take_commands(relay: &mut Relay<'_>, judge: &mut Judge) -> R
                 relay.is_ending = true;
                 true
             }
+            // The fast path would keep the memory of a large command's words and claims.
+            Progress::Commands if relay.client.reservation.is_some() => take_command(relay, judge).await?,
             Progress::Commands => {
                 FastPath::default().take(relay, judge) || take_command(relay, judge).await?
             }

@@ -1,4 +1,4 @@
-//! Ends a session whose backlog has passed `max_pipeline_bytes`.
+//! Ends a session that has to give up its part of `max_pipeline_bytes`.
 //!
 //! After a lost connection, libraries send the whole pipeline again, and its first commands would run twice. So the
 //! client gets the replies to the commands that were sent, and an error for each further one. Only then the
@@ -39,7 +39,7 @@ pub(super) fn refuse_backlog(relay: &mut Relay<'_>) -> bool {
     }
     relay.client.set_eviction(eviction);
     let is_answered = !moved && relay.pending.is_empty() && relay.client.has_all_replies();
-    relay.is_ending |= is_answered && relay.client.input.is_drained() && eviction.is_over();
+    relay.is_ending |= is_answered && eviction.is_over(relay.client.input.is_drained());
     moved || relay.is_ending
 }
 
@@ -51,7 +51,7 @@ fn begin(relay: &mut Relay<'_>, error: &ErrorReply) -> u64 {
         listener = relay.env.listener(),
         client = %relay.env.peer.ip,
         max_pipeline_bytes = relay.env.gate.listener.added.max_pipeline_bytes,
-        "commands of clients that read no replies have filled max_pipeline_bytes; the connection that holds most ends"
+        "waiting commands have filled max_pipeline_bytes; a client that reads no replies or has stalled loses its connection"
     );
     if relay.client.input.progress != Progress::Streaming {
         return 0;
@@ -65,7 +65,7 @@ fn begin(relay: &mut Relay<'_>, error: &ErrorReply) -> u64 {
 fn detail(relay: &Relay<'_>) -> String {
     let mib = relay.env.gate.listener.added.max_pipeline_bytes >> 20;
     format!(
-        "commands of clients that read no replies have filled max_pipeline_bytes ({mib}MiB), so this one was not sent; \
-         send shorter pipelines, or raise that key"
+        "waiting commands have filled max_pipeline_bytes ({mib}MiB), so this one was not sent; \
+         send shorter pipelines and commands, or raise that key"
     )
 }

@@ -25,6 +25,7 @@ mod pending;
 mod record;
 mod relay;
 mod report;
+mod reservation;
 mod resource;
 mod room;
 mod server;
@@ -151,6 +152,8 @@ impl<'a> Session<'a> {
                 relay.unblock().await?;
             } else if relay.server.is_paused {
                 Box::pin(admit_again(relay)).await?;
+            } else if relay.must_reserve() {
+                Box::pin(relay.reserve()).await?;
             } else if !(took_commands || relayed && relay.may_go_on()) {
                 match steady::is_steady(relay) {
                     true => steady::serve(relay, judge).await?,

@@ -92,10 +92,16 @@ impl Client {
         }
     }
 
-    /// Whether the budget has run out, and this connection has held most of it.
+    /// Whether the budget has run out, and this connection has to give up its part.
     #[inline]
     pub fn is_evicted(&self) -> bool {
         self.input.backlog.as_deref().is_some_and(Backlog::is_evicted)
+    }
+
+    /// The `borrower` of its reservation was evicted. The session ends as after the eviction of a backlog.
+    pub(in crate::protocols::redis::session) fn evict(&mut self, borrower: Arc<Borrower>) {
+        let backlog = self.input.backlog.get_or_insert_with(|| Box::new(Backlog::new()));
+        backlog.borrower = Some(borrower);
     }
 
     pub fn eviction(&self) -> Option<Eviction> {
@@ -115,8 +121,13 @@ impl Eviction {
     const PAUSE_MIN: Duration = Duration::from_millis(500);
 
     /// Whether a client that has got all its errors has finished its pipeline, or has had its time for that.
-    pub fn is_over(&self) -> bool {
-        self.last_input.elapsed() >= Eviction::PAUSE_MIN || self.began.elapsed() >= Eviction::PATIENCE
+    /// `is_drained`: it is not in the middle of a command.
+    pub fn is_over(&self, is_drained: bool) -> bool {
+        let pause = self.last_input.elapsed();
+        match is_drained {
+            true => pause >= Eviction::PAUSE_MIN || self.began.elapsed() >= Eviction::PATIENCE,
+            false => pause >= Eviction::PATIENCE,
+        }
     }
 }
 
@@ -242,10 +253,11 @@ impl Backlog {
         true
     }
 
-    /// Evicts the connection that holds most. A client that only reads slowly doesn't evict itself.
+    /// Evicts stalled reservations, or else the connection that holds most. A client that only reads slowly doesn't evict itself.
     fn claim_room(&self, now: Instant) -> Next {
         let own = self.borrower.as_ref().expect("the caller has tried to borrow");
         match own.larger_one() {
+            _ if Borrower::evict_stalled() => {}
             Some(other) => other.evict(),
             None if now >= self.silent_since + SILENCE_MAX => own.evict(),
             None => {}

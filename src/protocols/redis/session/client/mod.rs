@@ -20,8 +20,9 @@ pub use self::backlog::Eviction;
 pub use self::elements::OwnElements;
 use self::late::LateReplies;
 pub use self::profile::{Profile, Transaction};
+use super::reservation::Reservation;
 use crate::base::Buf;
-use crate::base::buf::BUF_MIN;
+use crate::base::buf::{BUF_MAX, BUF_MIN};
 use crate::net::{Alarm, Stream, linger};
 use crate::protocols::redis::Gate;
 use crate::protocols::redis::nodes::{Translated, translate};
@@ -37,6 +38,8 @@ pub struct Client {
     replies: Buf,
     /// Those that come behind them, and are not ready.
     late: Option<Box<LateReplies>>,
+    /// The memory that it has borrowed for a large command or transaction.
+    pub(super) reservation: Option<Box<Reservation>>,
     /// It gets no more replies: it has left, or it doesn't read them and others wait.
     pub is_gone: bool,
 }
@@ -98,6 +101,8 @@ pub type Words<'w> = SmallVec<[&'w [u8]; 8]>;
 const STREAM_AT: usize = 64 * 1024;
 /// A command whose keys come later than this is refused.
 const HELD_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The memory for each word of a command beside its bytes: it stands in two lists.
+const WORD_BYTES: usize = 2 * size_of::<&[u8]>();
 /// How many bytes may wait for a client that doesn't read. After that no more replies are read from the
 /// server.
 const REPLIES_BYTES_MAX: usize = 256 * 1024;
@@ -111,6 +116,7 @@ impl Client {
             input: Input::default(),
             replies: Buf::default(),
             late: None,
+            reservation: None,
             is_gone: false,
         }
     }
@@ -127,7 +133,8 @@ impl Client {
                 (self.input.needs_more, has_come) = (false, true);
                 continue;
             }
-            match self.stream.try_read(&mut self.input.bytes, usize::MAX) {
+            // A buffer that has grown for a large command must not fill up with the commands behind it.
+            match self.stream.try_read(&mut self.input.bytes, BUF_MAX) {
                 Ok(0) => self.input.has_ended = true,
                 Ok(_) => self.input.needs_more = false,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -145,7 +152,12 @@ impl Client {
     /// Whether the client is still there, and no byte from it or for it waits.
     pub fn is_steady(&self) -> bool {
         let input = &self.input;
-        input.is_empty() && input.is_idle() && !input.has_ended && self.has_all_replies() && !self.is_gone
+        let is_there = !input.has_ended && !self.is_gone;
+        input.is_empty()
+            && input.is_idle()
+            && is_there
+            && self.has_all_replies()
+            && self.reservation.is_none()
     }
 
     fn wants_input(&self) -> bool {
@@ -227,6 +239,8 @@ impl Client {
             || (reads && self.wants_input() && self.stream.poll_read_ready(cx).is_ready())
             || (self.input.backlog.as_ref())
                 .is_some_and(|backlog| backlog.is_ready(&self.stream, reads && self.wants_input(), cx))
+            || (self.reservation.as_ref())
+                .is_some_and(|own| !self.input.is_deciding && own.borrower.poll_evicted(cx))
     }
 
     /// Closes the connection of a client that may still be sending. Closing it at once would cause a reset,
@@ -359,6 +373,20 @@ impl Input {
         self.bytes.is_empty()
     }
 
+    pub fn is_deciding(&self) -> bool {
+        self.is_deciding
+    }
+
+    /// How much memory the commands need that were not taken yet.
+    #[inline]
+    pub fn held(&self) -> usize {
+        self.bytes.len() + self.parser.known().map_or(0, |known| known.come * WORD_BYTES)
+    }
+
+    pub fn shrink(&mut self) {
+        self.bytes.shrink();
+    }
+
     /// Whether all that has come was taken, and no rest of a command is to come.
     pub fn is_drained(&self) -> bool {
         let is_between = self.bytes.is_empty() && self.progress == Progress::Commands;
@@ -419,10 +447,10 @@ impl ReceivedCommand {
         self.held() < HELD_BYTES_MAX
     }
 
-    /// How much memory it needs while it is decided: its bytes, and two lists of its words.
+    /// How much memory it needs while it is decided.
     fn held(&self) -> usize {
         let words = self.parser.words(self.bytes.filled()).len();
-        self.bytes.len() + 2 * words * size_of::<&[u8]>()
+        self.bytes.len() + words * WORD_BYTES
     }
 
     /// Writes the command for the server. If it has not come whole, this writes nothing, because all its

@@ -41,6 +41,8 @@ pub struct Transaction {
     pub needs_enforcing: bool,
     /// The claims of the commands, each with the token that the connection had then.
     pub claims: Claims,
+    /// How much memory the claims need.
+    pub held: usize,
     /// One of the commands with claims may change something.
     pub write: bool,
     /// One of the commands may change something without a token that is compared.
@@ -57,6 +59,9 @@ pub struct Transaction {
 
 /// How many times a transaction may have `FENCE`.
 const FENCES_MAX: usize = 100_000;
+
+/// About the memory for a claim, without its name.
+const CLAIM_BYTES: usize = 128;
 
 impl Profile {
     /// `RESET`.
@@ -192,7 +197,12 @@ impl Transaction {
     pub fn add(&mut self, claims: &Claims, write: bool) -> Result<(), Objection> {
         self.write |= write && claims.enforced().next().is_some();
         self.writes_without_token |= write && claims.writes_without_token();
-        self.claims.absorb(claims)
+        let known = self.claims.all().len();
+        let added = self.claims.absorb(claims);
+        for claim in (known..).map_while(|index| self.claims.get(index)) {
+            self.held += CLAIM_BYTES + claim.resource.len();
+        }
+        added
     }
 
     /// For `EXEC`: all that was queued. `None` if the transaction is aborted, and from the second call on.

@@ -4,6 +4,7 @@ mod blocking;
 mod cut;
 mod outage;
 mod replies;
+mod reservation;
 mod send_ahead;
 mod transaction;
 mod wait;
@@ -155,6 +156,9 @@ impl<'a> Relay<'a> {
         let mut moved = self.send_requests();
         moved |= self.take_replies()?;
         moved |= self.give_replies()?;
+        if self.client.reservation.is_some() {
+            self.tend_reservation();
+        }
         let budget = self.env.gate.listener.added.max_pipeline_bytes;
         moved |= self.client.read_ahead(budget, self.is_ending);
         if let Some(spare) = self.server.spare {

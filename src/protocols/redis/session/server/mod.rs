@@ -256,6 +256,10 @@ impl Server {
         OUTBOX_BYTES_MAX.saturating_sub(self.unsent_len())
     }
 
+    pub fn shrink(&mut self) {
+        self.outbox.shrink();
+    }
+
     /// Sends as much as the socket takes. `unsent` are the requests that were not sent whole. `None`: there
     /// is nothing to send.
     pub fn send<'r, 'k: 'r>(
