@@ -10,7 +10,7 @@ use crate::harness::ports::incoming;
 use crate::harness::redis::{Client, RULES, Server, setup, until, written};
 use crate::harness::round_trips::RoundTrips;
 
-const MAY_NOT_KILL: &str = "user default on nopass ~* +@all -client|kill";
+const MAY_NOT_KILL: &str = "user default on nopass ~* +@all -client +client|id +client|unblock";
 /// It takes some milliseconds.
 const SLOW: &[u8] = b"for i = 1, 1e6 do end return redis.call('RPUSH', KEYS[1], 'old')";
 

@@ -1,8 +1,9 @@
 //! Writes whose keys the server doesn't tell the gate, under `unmatched.writes: pass`.
 
 use super::version_6::redis_6;
+use crate::harness::backends::free_port;
 use crate::harness::gate::Gate;
-use crate::harness::redis::{Client, Server, says, setup};
+use crate::harness::redis::{Client, Server, newer_server, says, setup};
 
 pub(super) const ORDERS: &str = r#"
       - { name: orders, match: { keys: "orders:{id}" }, resource: "orders/{id}", token: { connection: true } }
@@ -12,6 +13,11 @@ const WRITE: &str = "UNION orders:1 1 source";
 /// The gate may read the table, and ask nothing else about commands.
 const NO_INFO: &str = "user default on nopass ~* +@all -command|info";
 
+/// The usual server may be Redis 6.2, which can't deny a subcommand and describes no keys.
+fn redis_8(lines: &[&str]) -> Option<Server> {
+    newer_server("redis-server").map(|program| Server::of(&program, free_port(), lines))
+}
+
 fn gate(rules: &str, server: &Server) -> Gate {
     setup(rules)
         .listener("unmatched: { writes: pass }")
@@ -20,7 +26,9 @@ fn gate(rules: &str, server: &Server) -> Gate {
 
 #[test]
 fn such_a_write_does_not_pass_as_unmatched() {
-    let server = Server::with(&[RENAMED, NO_INFO]);
+    let Some(server) = redis_8(&[RENAMED, NO_INFO]) else {
+        return;
+    };
     let gate = gate(ORDERS, &server);
     assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 new"), "+OK");
     let mut old = Client::holder(&gate, 33);
@@ -45,7 +53,9 @@ fn nor_does_it_pass_if_the_server_finds_no_keys_that_the_table_promises() {
 
 #[test]
 fn a_later_rule_for_all_commands_does_not_take_it() {
-    let server = Server::with(&[RENAMED, NO_INFO]);
+    let Some(server) = redis_8(&[RENAMED, NO_INFO]) else {
+        return;
+    };
     let rest = "      - { name: rest, match: {}, resource: rest, token: { connection: true } }\n";
     let gate = gate(&format!("{ORDERS}{rest}"), &server);
     says(&Client::holder(&gate, 33).ask(WRITE), &["doesn't say which keys"]);
@@ -53,7 +63,9 @@ fn a_later_rule_for_all_commands_does_not_take_it() {
 
 #[test]
 fn it_passes_where_no_rule_needs_its_keys() {
-    let server = Server::with(&[RENAMED, NO_INFO]);
+    let Some(server) = redis_8(&[RENAMED, NO_INFO]) else {
+        return;
+    };
     let rule = |keys| {
         format!("      - {{ name: all, match: {keys}, resource: all, token: {{ connection: true }} }}\n")
     };
@@ -72,7 +84,7 @@ fn it_passes_where_no_rule_needs_its_keys() {
 
 #[test]
 fn a_malformed_or_unknown_command_gets_the_servers_own_error() {
-    let server = Server::start();
+    let Some(server) = redis_8(&[]) else { return };
     let gate = gate(ORDERS, &server);
     for command in [
         "ZUNIONSTORE orders:1 2 source",
