@@ -7,21 +7,13 @@ use etcd_client::Error;
 
 pub(crate) use self::channel::client;
 pub(crate) use self::login::{Credentials, Login};
-use crate::net::{Check, Checked, ClientTls, Contents, Like, Unfit};
+use super::tls::ServiceTls;
+use crate::net::{ClientFiles, Like};
 
 /// `name` is what the members' certificates must be for, if that is not their host.
-pub(crate) fn tls(contents: Contents, name: Option<&str>) -> Result<ClientTls, Unfit> {
-    tls_for("h2", contents, name)
-}
-
-/// The same for this protocol of ALPN.
-pub(crate) fn tls_for(
-    alpn: &'static str,
-    contents: Contents,
-    name: Option<&str>,
-) -> Result<ClientTls, Unfit> {
-    let check = Check::new(&contents, Like::Go, Checked::OriginAndName)?;
-    ClientTls::of_contents(contents, check, name, Some(alpn))
+pub(crate) fn tls(files: ClientFiles, name: Option<String>) -> ServiceTls {
+    let like = Like::Go;
+    ServiceTls { files, like, name }
 }
 
 /// gRPC's code as the member has sent it. etcd's gRPC proxy passes on only the words of an error.

@@ -7,6 +7,8 @@ pub(crate) mod http;
 pub(crate) mod mysql;
 pub(crate) mod postgres;
 pub(crate) mod redis;
+pub(crate) mod tls;
+pub(crate) mod warnings;
 mod xml;
 
 pub(crate) use self::error::{ClientError, Rejection, in_time, within};

@@ -21,7 +21,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 use crate::base::Buf;
 use crate::endpoint::tls::{Mode, Tls};
 use crate::net::as_libpq::{self, Checked, UnfitOption};
-use crate::net::{ClientFiles, Duplex, Session, Stream};
+use crate::net::{ClientFiles, Duplex, Like, Session, Stream};
 use crate::wire::postgres::SSL_REQUEST;
 
 /// A session after its login. It ends when it is dropped.
@@ -78,7 +78,7 @@ pub(crate) fn tls_config(tls: &Tls) -> Result<Arc<ClientConfig>, UnfitOption> {
         pair: tls.pair.clone(),
         alpn: Some("postgresql"),
     };
-    as_libpq::config(&files, checked)
+    as_libpq::config_of(&super::tls::read(&files, Like::Database), checked, files.alpn)
 }
 
 /// Logs in on a stream whose TLS has begun already, if it has any.

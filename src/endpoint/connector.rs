@@ -9,11 +9,12 @@ use rustls::{ClientConfig, ClientConnection};
 use super::UrlError;
 use super::tls_options::TlsOptions;
 use crate::net::as_libpq::{self, Checked};
-use crate::net::{ClientFiles, ClientTls, Session, Stream};
+use crate::net::{ClientFiles, ClientTls, Session, Stream, Watched};
 
 pub(super) enum Connector {
     Checking(ClientTls),
-    Trusting(Arc<ClientConfig>, ServerName<'static>),
+    /// The configuration is that of the start, for a time when the files can't be used.
+    Trusting(ClientFiles, Arc<ClientConfig>, ServerName<'static>),
 }
 
 impl Connector {
@@ -27,7 +28,7 @@ impl Connector {
         if !options.checks_certificate {
             let config = as_libpq::config(&files, Checked::Nothing)?;
             let name = ServerName::try_from(name.to_owned()).map_err(|_| UrlError::ServerName)?;
-            return Ok(Connector::Trusting(config, name));
+            return Ok(Connector::Trusting(files, config, name));
         }
         let tls = match options.waives_name {
             true => ClientTls::load_for_any_name(files, name),
@@ -36,13 +37,17 @@ impl Connector {
         Ok(Connector::Checking(tls.map_err(UrlError::TlsFile)?))
     }
 
+    /// Reads the files again, because a job can outlast its certificate.
     pub(super) async fn upgrade(&self, stream: Stream) -> io::Result<Stream> {
         match self {
-            Connector::Checking(tls) => tls.upgrade(stream).await,
-            Connector::Trusting(config, name) => {
+            Connector::Checking(tls) => {
+                tls.refresh();
+                tls.upgrade(stream).await
+            }
+            Connector::Trusting(files, first, name) => {
+                let config = as_libpq::config(files, Checked::Nothing).unwrap_or_else(|_| Arc::clone(first));
                 let socket = stream.into_tcp().ok_or(io::ErrorKind::Unsupported)?;
-                let tls =
-                    ClientConnection::new(Arc::clone(config), name.clone()).map_err(io::Error::other)?;
+                let tls = ClientConnection::new(config, name.clone()).map_err(io::Error::other)?;
                 Ok(Stream::tls(Session::open(socket, tls.into()).await?))
             }
         }

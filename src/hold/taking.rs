@@ -32,8 +32,21 @@ pub(super) async fn take(
     let began = Instant::now();
     let progress = Progress::default();
     let taking = async {
+        let mut holder_known_at = None;
         loop {
-            match lock.take_noting(wait, &progress).await {
+            let taken = lock.take_noting(wait, &progress).await;
+            if progress.obstacle() == Obstacle::Holder {
+                holder_known_at = Some(Instant::now());
+            }
+            match taken {
+                // The service may have got its new certificates a moment before this machine.
+                Err(Trouble::Refused(reason))
+                    if wait && holder_known_at.is_some_and(|at| at.elapsed() < RENEWAL_MAX) =>
+                {
+                    say!("the service of {shown} refuses now; trying again: {reason}");
+                    progress.note(Obstacle::Trouble(Trouble::Refused(reason)));
+                    sleep(RETRY).await;
+                }
                 Err(Trouble::Away(reason) | Trouble::Lost(reason)) if wait => {
                     match options.locks.len() {
                         1 => say!("the lock service doesn't answer; trying again: {reason}"),
@@ -185,6 +198,8 @@ pub(super) async fn wait_for_others(lock: &mut dyn Lock, signals: &mut Signals) 
     }
 }
 
+/// For so long after a wait behind a holder, a refusal may pass.
+const RENEWAL_MAX: Duration = Duration::from_secs(60);
 const TRY_FOR: Duration = Duration::from_secs(3);
 /// A release may need a new connection with TLS and a login: four round trips, of a second each if it is far.
 const RELEASE_MAX: Duration = Duration::from_secs(6);

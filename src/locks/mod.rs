@@ -25,7 +25,6 @@ mod servers;
 mod sql;
 mod store_url;
 mod succession;
-pub(crate) mod warnings;
 mod zookeeper;
 
 use std::fmt;
@@ -49,7 +48,7 @@ pub(crate) use self::redis::{RedisDatabase, redis_database};
 pub use self::store_url::StoreUrl;
 use crate::base::url::{Parts, Redactor, is_secret};
 use crate::base::{Moment, Secret, Token, TokenFormat};
-pub(crate) use crate::clients::variable;
+pub(crate) use crate::clients::{variable, warnings};
 use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
 pub use crate::net::command::asked;
 pub(crate) use crate::net::command::is_asked;

@@ -19,6 +19,7 @@ mod names;
 mod no_files;
 mod random_leases;
 mod redis;
+mod renewed_files;
 mod services;
 mod several;
 mod signals;

@@ -17,13 +17,14 @@ use tower::{BoxError, ServiceExt, service_fn};
 
 use super::{Login, chain};
 use crate::base::Buf;
-use crate::net::{ClientTls, Duplex, FailureSlot, Stream, dial};
+use crate::clients::tls::ServiceTls;
+use crate::net::{Duplex, FailureSlot, Stream, dial};
 
 /// The client connects with its first request. A member without a leader refuses at once. An `https` endpoint needs
 /// `tls`. Requests carry the token of `login`, and `tune` sets the time limits.
 pub(crate) async fn client(
     endpoint: &str,
-    tls: Option<&ClientTls>,
+    tls: Option<&ServiceTls>,
     login: &Login,
     tune: fn(Endpoint) -> Endpoint,
 ) -> Result<Client, Error> {
@@ -41,12 +42,12 @@ pub(crate) async fn client(
     Client::connect_with_balanced_channel([plain], Some(options), Ready(channel, announcements)).await
 }
 
-fn lazy_channel(endpoint: &Endpoint, tls: Option<&ClientTls>) -> Channel {
+fn lazy_channel(endpoint: &Endpoint, tls: Option<&ServiceTls>) -> Channel {
     let host = endpoint.uri().host().unwrap_or_default().trim_matches(['[', ']']);
     let usual_port = if tls.is_some() { 443 } else { 80 };
     let member = Arc::new(Member {
         address: (host.to_owned(), endpoint.uri().port_u16().unwrap_or(usual_port)),
-        tls: tls.map(|tls| tls.for_host(host)),
+        tls: tls.cloned(),
         failure: Mutex::default(),
         contact: Mutex::new(Contact::None),
     });
@@ -65,7 +66,7 @@ fn lazy_channel(endpoint: &Endpoint, tls: Option<&ClientTls>) -> Channel {
 
 struct Member {
     address: (String, u16),
-    tls: Option<ClientTls>,
+    tls: Option<ServiceTls>,
     /// That of the newest connection.
     failure: Mutex<FailureSlot>,
     contact: Mutex<Contact>,
@@ -88,6 +89,7 @@ impl Member {
         socket.set_nodelay(true)?;
         let stream = match &self.tls {
             Some(tls) => {
+                let tls = tls.load().map_err(io::Error::other)?.for_host(&self.address.0);
                 let mut stream = tls.connect(socket).await.map_err(of_handshake)?;
                 *self.failure.lock() = stream.failure_slot();
                 stream

@@ -13,9 +13,10 @@ use super::super::servers::{Members, PATIENCE_MAX, Pace, within};
 use super::super::{Trouble, variable};
 use super::url_error::ConsulUrlError;
 use crate::base::percent::encoded;
+use crate::clients::tls::ServiceTls;
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
-use crate::net::{ClientFiles, ClientTls, HttpClient, Like, Stream, dial};
+use crate::net::{ClientFiles, HttpClient, Like, Stream, dial};
 
 /// Agents of one datacenter.
 pub(super) struct Agents(Members<Agent>);
@@ -23,7 +24,7 @@ pub(super) struct Agents(Members<Agent>);
 pub(super) struct Agent {
     /// `HOST:PORT`.
     host: String,
-    tls: Option<ClientTls>,
+    tls: Option<ServiceTls>,
     token: Option<String>,
     datacenter: Option<String>,
     /// The connection, while no question is open on it. A new one would cost up to three round trips.
@@ -120,7 +121,7 @@ impl Agent {
         let socket = dial(&self.host).await?;
         let stream = match &self.tls {
             None => Stream::tcp(socket),
-            Some(tls) => tls.connect(socket).await?,
+            Some(tls) => tls.load().map_err(Trouble::refused)?.connect(socket).await?,
         };
         Ok(HttpClient::new(stream).await?)
     }
@@ -171,7 +172,7 @@ fn token_of(url: &LockUrl, option: Option<&str>) -> Result<Option<String>, Consu
     Ok(Some(text.trim().to_owned()))
 }
 
-fn tls_for(name: &str) -> Result<Option<ClientTls>, ConsulUrlError> {
+fn tls_for(name: &str) -> Result<Option<ServiceTls>, ConsulUrlError> {
     if !matches!(variable("CONSUL_HTTP_SSL").as_deref(), Some("true" | "1")) {
         return Ok(None);
     }
@@ -181,12 +182,13 @@ fn tls_for(name: &str) -> Result<Option<ClientTls>, ConsulUrlError> {
         pair: path("CONSUL_CLIENT_CERT").zip(path("CONSUL_CLIENT_KEY")),
         alpn: None,
     };
-    let tls = ClientTls::load_like(
-        Like::Go,
+    let tls = ServiceTls {
         files,
-        variable("CONSUL_TLS_SERVER_NAME").as_deref().unwrap_or(name),
-    );
-    tls.map(Some).map_err(ConsulUrlError::TlsFile)
+        like: Like::Go,
+        name: Some(variable("CONSUL_TLS_SERVER_NAME").unwrap_or_else(|| name.to_owned())),
+    };
+    tls.load().map_err(ConsulUrlError::TlsFile)?;
+    Ok(Some(tls))
 }
 
 const NEEDED_RIGHTS: &str = "set CONSUL_HTTP_TOKEN to a token whose policy has `write` for the lock's key and for \

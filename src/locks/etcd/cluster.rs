@@ -1,7 +1,6 @@
 //! The members of etcd as a lock's client asks them: connections, logins and leases.
 
 use std::cell::{Cell, RefCell};
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,23 +14,24 @@ use tokio::time::{Instant, timeout};
 use super::super::servers::{Members, PATIENCE, Pace};
 use super::super::warnings::warn;
 use super::super::{Trouble, variable};
-use super::errors::{etcd_says, is_lease_gone};
+use super::errors::{etcd_says, is_denied, is_lease_gone};
 use super::risks;
 use super::unused_variables;
 use super::url_error::EtcdUrlError;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::etcd::{self, Credentials, Login, needs_login};
+use crate::clients::tls::ServiceTls;
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
-use crate::net::{ClientTls, Contents, Unfit};
+use crate::net::ClientFiles;
 
 pub(super) struct Cluster {
     members: Members<Member>,
     /// A connection is not used again after such a silence.
     silence_max: Duration,
     /// Files that can't be used fail each question. They don't keep a gate from starting.
-    tls: Option<Result<ClientTls, Unfit>>,
+    tls: Option<ServiceTls>,
     has_user: bool,
     /// They wait for the first connection, because a gate reads its URLs before it has a log.
     warnings: Vec<String>,
@@ -75,14 +75,14 @@ impl Cluster {
             return Err(EtcdUrlError::Path);
         }
         let files = url.options(["cacert", "cert", "key"])?;
-        let (kind, contents) = match &*url.scheme {
+        let (kind, files) = match &*url.scheme {
             "etcds" => ("https", Some(certificates(files)?)),
             "etcd" if files == [None; 3] => ("http", None),
             "etcd" => return Err(EtcdUrlError::FilesWithoutTls),
             _ => return Err(EtcdUrlError::Scheme),
         };
-        let warnings = match &contents {
-            Some(contents) => unused_variables::with_tls(contents),
+        let warnings = match &files {
+            Some(files) => unused_variables::with_tls(files),
             None => Vec::from_iter(unused_variables::without_tls()),
         };
         let credentials = login(url).map(|known| -> Credentials { Arc::new(move || Ok(known.clone())) });
@@ -96,7 +96,7 @@ impl Cluster {
         Ok(Cluster {
             members: Members::new(members.collect(), ttl),
             silence_max: (ttl / 8).min(PATIENCE),
-            tls: contents.map(|contents| etcd::tls(contents, None)),
+            tls: files.map(|files| etcd::tls(files, None)),
             has_user: credentials.is_some(),
             warnings,
             connections: Cell::new(0),
@@ -112,6 +112,15 @@ impl Cluster {
 
     pub(super) async fn txn(&self, txn: &Txn) -> Result<TxnResponse, Trouble> {
         self.ask(async |mut client| client.txn(txn.clone()).await).await
+    }
+
+    /// `None` if this user has no right to it.
+    pub(super) async fn txn_if_allowed(&self, txn: &Txn) -> Result<Option<TxnResponse>, Trouble> {
+        self.ask(async |mut client| match client.txn(txn.clone()).await {
+            Err(error) if is_denied(&error) => Ok(None),
+            answer => answer.map(Some),
+        })
+        .await
     }
 
     /// Runs a transaction.
@@ -250,8 +259,8 @@ impl Cluster {
             }
         }
         self.warnings.iter().for_each(|warning| warn(warning));
-        let tls = self.tls.as_ref().map(Result::as_ref).transpose();
-        let tls = tls.map_err(|unfit| {
+        let tls = self.tls.as_ref();
+        tls.map(ServiceTls::load).transpose().map_err(|unfit| {
             let why = unfit.for_options("cacert", "cert");
             Trouble::Refused(format!("TLS to etcd can't be set up: {why}"))
         })?;
@@ -278,16 +287,17 @@ fn login(url: &LockUrl) -> Option<(String, String)> {
 }
 
 /// The files that the URL's options name, or else those that `etcdctl` uses.
-fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Contents, EtcdUrlError> {
-    let file = |option: Option<&str>, name: &str, role: &'static str| {
+fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<ClientFiles, EtcdUrlError> {
+    let file = |option: Option<&str>, name: &str| {
         let in_variable = format!("ETCDCTL_{}", name.to_ascii_uppercase());
         let (path, place) = match option {
             Some(path) => (Some(path.into()), format!("the option {name}")),
             None => (variable_os(&in_variable), in_variable),
         };
         path.map(|path| {
-            std::fs::read(crate::locks::named_file(&path))
-                .map(|bytes| (role, PathBuf::from(&path), Ok(bytes)))
+            let file = crate::locks::named_file(&path);
+            std::fs::read(&file)
+                .map(|_| file)
                 .map_err(|error| EtcdUrlError::TlsFile {
                     place,
                     path: path.display().to_string(),
@@ -296,18 +306,19 @@ fn certificates([authority, certificate, key]: [Option<&str>; 3]) -> Result<Cont
         })
         .transpose()
     };
-    let authority = file(authority, "cacert", "ca_file")?;
+    let authority = file(authority, "cacert")?;
     if authority.is_none() && crate::net::system_authorities().is_err() {
         warn("this machine has no CA certificates; install them, or name etcd's with the option cacert");
     }
-    let pair = file(certificate, "cert", "cert_file")?.zip(file(key, "key", "key_file")?);
+    let pair = file(certificate, "cert")?.zip(file(key, "key")?);
     if pair.is_none() && certificate.or(key).is_some() {
         return Err(EtcdUrlError::HalfPair);
     }
-    let (certificate, key) = pair.unzip();
-    Ok(Contents(
-        [authority, certificate, key].into_iter().flatten().collect(),
-    ))
+    Ok(ClientFiles {
+        ca: authority,
+        pair,
+        alpn: Some("h2"),
+    })
 }
 
 const CHECK_MAX: Duration = Duration::from_secs(30);

@@ -13,6 +13,10 @@ pub(super) fn etcd_says(error: &Error, words: &str) -> bool {
     matches!(error, Error::GRpcStatus(status) if said(status.message()))
 }
 
+pub(super) fn is_denied(error: &Error) -> bool {
+    matches!(error, Error::GRpcStatus(status) if code_of(status) == PERMISSION_DENIED)
+}
+
 pub(super) fn is_lease_gone(error: &Error) -> bool {
     match error {
         Error::GRpcStatus(status) => code_of(status) == NOT_FOUND,

@@ -2,7 +2,7 @@
 //! it means the same in each environment.
 
 use super::super::variable;
-use crate::net::Contents;
+use crate::net::ClientFiles;
 
 /// For `etcd://`.
 pub(super) fn without_tls() -> Option<String> {
@@ -18,10 +18,9 @@ pub(super) fn without_tls() -> Option<String> {
 }
 
 /// For `etcds://`, which uses these files.
-pub(super) fn with_tls(files: &Contents) -> Vec<String> {
+pub(super) fn with_tls(files: &ClientFiles) -> Vec<String> {
     let mut warnings = Vec::new();
-    let has_pair = files.0.iter().any(|(role, ..)| *role == "cert_file");
-    if !has_pair && variable(CERTIFICATE).or_else(|| variable(KEY)).is_some() {
+    if files.pair.is_none() && variable(CERTIFICATE).or_else(|| variable(KEY)).is_some() {
         warnings.push(format!(
             "etcd gets no client certificate, because only one of {CERTIFICATE} and {KEY} is set; set both"
         ));

@@ -2,16 +2,18 @@
 
 use std::time::Duration;
 
-use mysql_async::{Conn, Opts, OptsBuilder};
+use mysql_async::{ClientIdentity, Conn, Opts, OptsBuilder, SslOpts};
 
 use super::errors;
 use super::settings::{Place, Settings};
 use crate::clients::mysql::{self, TlsNeed};
+use crate::clients::tls;
 use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
 use crate::locks::sql::keepalive;
 use crate::locks::sql::login::{self, LoginError};
+use crate::net::{ClientFiles, Like};
 
 #[derive(Clone)]
 pub(super) struct Login {
@@ -50,18 +52,35 @@ impl Login {
         }
     }
 
-    /// The library's options.
+    /// The library's options for one new connection.
     pub(super) fn options(&self, with_tls: bool) -> Opts {
+        OptsBuilder::from_opts(self.plain.clone())
+            .ssl_opts(with_tls.then(|| self.tls_options()))
+            .into()
+    }
+
+    fn tls_options(&self) -> SslOpts {
         let checks = self.tls.mode >= Mode::VerifyCa;
-        let authorities = self.tls.authorities.clone().filter(|_| checks);
-        let trusts_only_file = authorities.is_some() && !self.is_original;
-        let tls = mysql::tls(authorities, self.tls.pair.clone(), None)
+        let files = ClientFiles {
+            ca: self.tls.authorities.clone().filter(|_| checks),
+            pair: self.tls.pair.clone(),
+            alpn: None,
+        };
+        let contents = tls::read(&files, Like::Database);
+        let bytes = |key| contents.bytes(key).ok().map(<[u8]>::to_vec);
+        let trusts_only_file = files.ca.is_some() && !self.is_original;
+        // For a file that can't be read, the path stays, so that the login says why.
+        let mut options = mysql::tls(files.ca, files.pair, None)
             .with_disable_built_in_roots(trusts_only_file)
             .with_danger_skip_domain_validation(self.tls.mode == Mode::VerifyCa)
             .with_danger_accept_invalid_certs(!checks);
-        OptsBuilder::from_opts(self.plain.clone())
-            .ssl_opts(with_tls.then_some(tls))
-            .into()
+        if let Some(authorities) = bytes("ca_file") {
+            options = options.with_root_certs(vec![authorities.into()]);
+        }
+        if let Some((certificate, key)) = bytes("cert_file").zip(bytes("key_file")) {
+            options = options.with_client_identity(Some(ClientIdentity::new(certificate.into(), key.into())));
+        }
+        options
     }
 
     pub(super) async fn log_in(&self) -> Result<Conn, Trouble> {

@@ -13,14 +13,12 @@ use super::views::own_id;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::locks::Trouble;
-use crate::net::{ClientTls, Watched};
 use crate::wire::resp::Value;
 use crate::wire::resp::addresses::NodeLine;
 
 pub(super) struct Node {
     pub(super) address: String,
     access: Arc<Access>,
-    tls: OnceLock<ClientTls>,
     idle: Arc<Mutex<Option<Link>>>,
     /// From the last new connection.
     facts: Mutex<Arc<Info>>,
@@ -39,7 +37,6 @@ impl Node {
         Arc::new(Node {
             address: address.to_owned(),
             access: Arc::clone(access),
-            tls: OnceLock::new(),
             idle: Arc::default(),
             facts: Mutex::default(),
             more_facts: OnceLock::new(),
@@ -86,7 +83,8 @@ impl Node {
     }
 
     async fn connect(&self) -> Result<Link, Trouble> {
-        let (mut link, mut facts) = Link::open(&self.address, &self.access, self.tls()?).await?;
+        let tls = self.access.tls_for(&self.address).map_err(Trouble::refused)?;
+        let (mut link, mut facts) = Link::open(&self.address, &self.access, tls.as_ref()).await?;
         if !self.access.is_sentinel && self.more_facts.get().is_none() {
             let more = more_facts(&mut link, &facts).await?;
             self.more_facts.get_or_init(|| more);
@@ -96,15 +94,6 @@ impl Node {
             .extend(self.more_facts.get().cloned().unwrap_or_default().0);
         *self.facts.lock() = Arc::new(facts);
         Ok(link)
-    }
-
-    fn tls(&self) -> Result<Option<&ClientTls>, Trouble> {
-        if let Some(tls) = self.tls.get() {
-            tls.refresh();
-            return Ok(Some(tls));
-        }
-        let loaded = self.access.tls_for(&self.address).map_err(Trouble::refused)?;
-        Ok(loaded.map(|tls| self.tls.get_or_init(|| tls)))
     }
 
     pub(super) fn facts(&self) -> Arc<Info> {

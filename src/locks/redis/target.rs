@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use super::url_error::RedisUrlError;
 use crate::base::url::{Host, Parts, is_secret};
+use crate::clients::tls::ServiceTls;
 use crate::endpoint::lock_url::{Form, LockUrl, name_in};
 use crate::endpoint::options::{Options, flag};
 use crate::locks::warnings::warn;
 use crate::locks::{named_file, variable};
-use crate::net::{ClientFiles, ClientTls};
+use crate::net::{ClientFiles, ClientTls, Like};
 use crate::wire::resp::Value;
 
 pub(super) struct Target {
@@ -314,12 +315,19 @@ impl Access {
         }
     }
 
+    /// For one new connection.
     pub(super) fn tls_for(&self, address: &str) -> Result<Option<ClientTls>, RedisUrlError> {
         let Some(files) = self.tls.clone() else {
             return Ok(None);
         };
-        let tls = ClientTls::load(files, name_in(address)?);
-        tls.map(Some).map_err(|unfit| RedisUrlError::TlsFile { unfit })
+        let tls = ServiceTls {
+            files,
+            like: Like::Curl,
+            name: Some(name_in(address)?.to_owned()),
+        };
+        tls.load()
+            .map(Some)
+            .map_err(|unfit| RedisUrlError::TlsFile { unfit })
     }
 }
 

@@ -15,9 +15,17 @@ pub(crate) struct UnfitOption(Unfit);
 
 /// Reads the files.
 pub(crate) fn config(files: &ClientFiles, checked: Checked) -> Result<Arc<ClientConfig>, UnfitOption> {
-    let contents = files.read();
-    let check = Check::new(&contents, Like::Database, checked);
-    let made = check.and_then(|check| client_config(&contents, check, files.alpn));
+    config_of(&files.read(), checked, files.alpn)
+}
+
+/// The same from files that have been read.
+pub(crate) fn config_of(
+    contents: &Contents,
+    checked: Checked,
+    alpn: Option<&str>,
+) -> Result<Arc<ClientConfig>, UnfitOption> {
+    let check = Check::new(contents, Like::Database, checked);
+    let made = check.and_then(|check| client_config(contents, check, alpn));
     made.map(|(config, _expiry)| Arc::new(config))
         .map_err(UnfitOption)
 }

@@ -15,7 +15,7 @@ use rustls::sign::CertifiedKey;
 use siphasher::sip::SipHasher13;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::{Like, Unfit};
+use super::{Like, PROVIDER, Unfit};
 use crate::net::tls_failure::USABLE_KEYS;
 
 /// What the files held at one moment, each with its key in the configuration.
@@ -102,6 +102,17 @@ impl Contents {
             ));
         }
         Ok(found)
+    }
+
+    /// Whether a client can use those of its files that are here.
+    pub(crate) fn check_for_client(&self, like: Like) -> Result<(), Unfit> {
+        if self.get("ca_file").is_some() {
+            self.trusted(like)?;
+        }
+        if self.get("cert_file").is_some() {
+            self.certified(&PROVIDER)?;
+        }
+        Ok(())
     }
 
     /// The certificates in `ca_file`.

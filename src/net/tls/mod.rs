@@ -216,7 +216,7 @@ impl ClientTls {
     /// # Errors
     /// [`Unfit`].
     pub fn load(files: ClientFiles, name: &str) -> Result<ClientTls, Unfit> {
-        ClientTls::load_like(Like::Curl, files, name)
+        ClientTls::load_checking(Like::Curl, Checked::OriginAndName, files, name)
     }
 
     /// Takes each certificate of a private authority, as a database's own client does with `verify-ca`. The server still
@@ -227,10 +227,6 @@ impl ClientTls {
             None => Checked::OriginAndName,
         };
         ClientTls::load_checking(Like::Database, checked, files, name)
-    }
-
-    pub(crate) fn load_like(like: Like, files: ClientFiles, name: &str) -> Result<ClientTls, Unfit> {
-        ClientTls::load_checking(like, Checked::OriginAndName, files, name)
     }
 
     fn load_checking(

@@ -5,12 +5,13 @@ use std::time::Duration;
 use super::OpenError;
 use crate::base::pause::Pause;
 use crate::clients::etcd;
+use crate::clients::tls::ServiceTls;
 /// Certificates for connections to etcd. The files are read again for each connection, so that renewed ones
 /// need no restart.
 pub use crate::config::EtcdTls as Tls;
 use crate::config::{Password, read_secret};
 use crate::marks::ledger::SettleAfter;
-use crate::net::{ClientFiles, ClientTls};
+use crate::net::ClientFiles;
 
 /// The settings of an [`super::Agent`].
 #[derive(Clone, Debug)]
@@ -73,9 +74,9 @@ impl Settings {
     }
 
     /// TLS towards this member, if it speaks that.
-    pub(super) fn tls_of(&self, endpoint: &str, alpn: &'static str) -> Result<Option<ClientTls>, String> {
-        let load = || self.tls.clone().unwrap_or_default().load(alpn);
-        endpoint.starts_with("https://").then(load).transpose()
+    pub(super) fn tls_of(&self, endpoint: &str, alpn: &'static str) -> Result<Option<ServiceTls>, String> {
+        let check = || self.tls.clone().unwrap_or_default().check(alpn);
+        endpoint.starts_with("https://").then(check).transpose()
     }
 
     /// The lease in etcd's unit, rounded up.
@@ -105,14 +106,16 @@ impl Login {
 }
 
 impl Tls {
-    pub(super) fn load(&self, alpn: &'static str) -> Result<ClientTls, String> {
+    fn check(self, alpn: &'static str) -> Result<ServiceTls, String> {
         let files = ClientFiles {
-            ca: self.ca_file.clone(),
-            pair: self.pair.clone(),
-            alpn: None,
+            ca: self.ca_file,
+            pair: self.pair,
+            alpn: Some(alpn),
         };
-        etcd::tls_for(alpn, files.read(), self.server_name.as_deref())
-            .map_err(|unfit| format!("store.tls.{}: {unfit}", unfit.key))
+        let tls = etcd::tls(files, self.server_name);
+        tls.load()
+            .map_err(|unfit| format!("store.tls.{}: {unfit}", unfit.key))?;
+        Ok(tls)
     }
 }
 

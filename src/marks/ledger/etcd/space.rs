@@ -153,7 +153,7 @@ async fn scrape(settings: &Settings, endpoint: &str) -> Result<Space, Box<dyn st
     let port = uri.port_u16().unwrap_or(if tls.is_some() { 443 } else { 80 });
     let socket = dial((host.to_owned(), port)).await?;
     let stream = match tls {
-        Some(tls) => tls.for_host(host).connect(socket).await?,
+        Some(tls) => tls.load()?.for_host(host).connect(socket).await?,
         None => Stream::tcp(socket),
     };
     let request = Request::get("/metrics").header(header::HOST, authority.as_str());

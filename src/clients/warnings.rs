@@ -15,7 +15,7 @@ pub(crate) fn show_with(show: fn(&str)) {
 }
 
 /// Shows a warning, unless this process has shown the same text before.
-pub(super) fn warn(text: &str) {
+pub(crate) fn warn(text: &str) {
     let mut shown = SHOWN.lock();
     if shown.len() >= SHOWN_MAX || !shown.insert(text.to_owned()) {
         return;

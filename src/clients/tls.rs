@@ -1,0 +1,66 @@
+//! The files for TLS to a service. Each new connection reads them, so renewed ones need no restart.
+//!
+//! A certificate and its key are replaced one after the other, and a file may be half written. While files can't be
+//! used, a connection gets what they held before. The process remembers that, and not one client: a reload or a
+//! failover can make a new client at such a moment.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use parking_lot::Mutex;
+
+use super::warnings::warn;
+use crate::net::{Check, Checked, ClientFiles, ClientTls, Contents, Like, Unfit};
+
+/// TLS that checks the authority and the name of a server.
+#[derive(Clone, Debug)]
+pub(crate) struct ServiceTls {
+    pub(crate) files: ClientFiles,
+    pub(crate) like: Like,
+    /// What the server's certificate must be for. `None` leaves that to [`ClientTls::for_host`].
+    pub(crate) name: Option<String>,
+}
+
+/// The last usable bytes of an authority's file, or of a certificate's and its key's, by their paths.
+static LAST_USABLE: Mutex<BTreeMap<Vec<PathBuf>, Vec<Vec<u8>>>> = Mutex::new(BTreeMap::new());
+
+impl ServiceTls {
+    /// For one new connection.
+    pub(crate) fn load(&self) -> Result<ClientTls, Unfit> {
+        let contents = read(&self.files, self.like);
+        let check = Check::new(&contents, self.like, Checked::OriginAndName)?;
+        let alpn = self.files.alpn.or(Some("http/1.1"));
+        ClientTls::of_contents(contents, check, self.name.as_deref(), alpn)
+    }
+}
+
+/// The contents for a new connection. They are unusable only if the files have never been usable.
+pub(crate) fn read(files: &ClientFiles, like: Like) -> Contents {
+    let all = files.read().0.into_iter();
+    let (authority, pair) = all.partition(|(key, ..)| *key == "ca_file");
+    let parts = [pair, authority].map(|part| or_last_usable(Contents(part), like).0);
+    Contents(parts.into_iter().flatten().collect())
+}
+
+fn or_last_usable(mut contents: Contents, like: Like) -> Contents {
+    let paths = Vec::from_iter(contents.0.iter().map(|(_, path, _)| path.clone()));
+    let Err(unfit) = contents.check_for_client(like) else {
+        let bytes = contents.0.iter().flat_map(|(.., bytes)| bytes).cloned();
+        LAST_USABLE.lock().insert(paths, bytes.collect());
+        return contents;
+    };
+    let earlier = LAST_USABLE.lock().get(&paths).cloned();
+    if let Some(earlier) = earlier {
+        warn_of_renewal(&unfit.for_options("the CA's file", &paths[0].display().to_string()));
+        for ((.., bytes), earlier) in contents.0.iter_mut().zip(earlier) {
+            *bytes = Ok(earlier);
+        }
+    }
+    contents
+}
+
+pub(crate) fn warn_of_renewal(problem: &str) {
+    warn(&format!(
+        "the files for TLS have changed and can't be used, so the earlier ones stay in use until they can: {problem}"
+    ));
+}
