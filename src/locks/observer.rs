@@ -14,6 +14,9 @@ pub trait Observer {
     /// How many locks one call of [`Observer::read`] may name.
     fn batch_max(&self) -> usize;
 
+    /// Says before the first call that only this lock matters. It may have a key outside of the calls' `prefix`.
+    fn limit_to(&mut self, _lock: &str) {}
+
     /// Waits for changes of the locks whose names begin with `prefix`, for a few seconds at most.
     fn changes<'a>(&'a mut self, _prefix: &'a str) -> Doing<'a, Changes> {
         Box::pin(async { Ok(Changes::Unknown) })
@@ -45,7 +48,8 @@ pub trait Observer {
         None
     }
 
-    /// Whether each token is the present holder's. `None` if [`Observer::read`] tells that.
+    /// Whether each token is the present holder's. `None` if [`Observer::read`] tells that. The list is empty if
+    /// the answer proves nothing.
     fn judge<'a>(&'a mut self, _lock: &'a str, _tokens: &'a [Token]) -> Option<Doing<'a, Vec<bool>>> {
         None
     }

@@ -3,11 +3,12 @@
 use std::cell::Cell;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use http::StatusCode;
 use http::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
-use http_body_util::BodyExt;
+use http::{Request, StatusCode};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
@@ -15,9 +16,9 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::answer::{ANSWER_BYTES_MAX, Answer, Verb, message_of};
-use super::connection::{Connection, cause_of};
+use super::connection::{Connection, Route, cause_of};
 use super::credentials::Source;
-use super::record::{Record, is_name, is_namespace, version_of};
+use super::record::{Item, Record, Unreadable, is_name, is_namespace, version_of};
 use super::url_error::KubernetesUrlError;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::servers::within;
@@ -47,6 +48,8 @@ pub(super) enum WatchError {
 pub(super) struct Listing {
     pub(super) version: u64,
     pub(super) records: Vec<Record>,
+    /// Only in a list of all Leases. In that of one, it is an error.
+    pub(super) unreadable: Vec<Unreadable>,
 }
 
 /// What a watch has seen.
@@ -56,6 +59,8 @@ pub(super) enum Event {
     Written(Record),
     /// The Lease's last state, with the version of its deletion.
     Deleted(Record),
+    /// The Lease was written or deleted.
+    Unreadable(Unreadable),
     /// All events up to this version have been sent.
     Bookmark(u64),
 }
@@ -111,6 +116,10 @@ impl Api {
 
     /// The Lease as it is now. `None` if there is none.
     pub(super) async fn get(&self, name: &str) -> Result<Option<Record>, Trouble> {
+        Ok(self.get_item(name).await?.transpose()?)
+    }
+
+    pub(super) async fn get_item(&self, name: &str) -> Result<Option<Item>, Trouble> {
         let answer = self.call(Verb::Get, &format!("/{}", encoded(name)), None).await?;
         match answer.lacks("leases") {
             true => Ok(None),
@@ -123,7 +132,7 @@ impl Api {
         let answer = self.call(Verb::Create, "", Some(lease)).await?;
         match answer.status {
             StatusCode::CONFLICT => Ok(None),
-            _ => Record::read(answer.success()?).map(Some),
+            _ => Ok(Some(Record::read(answer.success()?)??)),
         }
     }
 
@@ -135,7 +144,7 @@ impl Api {
             .await?;
         match answer.status == StatusCode::CONFLICT || answer.lacks("leases") {
             true => Ok(None),
-            false => Record::read(answer.success()?).map(Some),
+            false => Ok(Some(Record::read(answer.success()?)??)),
         }
     }
 
@@ -145,19 +154,32 @@ impl Api {
             format!("&resourceVersion={at}&resourceVersionMatch=Exact")
         });
         let mut records = Vec::new();
+        let mut unreadable = Vec::new();
         loop {
             let query = format!("?limit={PAGE}{}{place}", selector(name));
             let answer = self.call(Verb::List, &query, None).await?;
             let mut page = unless_compacted(answer)?.success()?;
             let version = version_of(&page)?;
-            let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
-                return Err(Trouble::Away("the API server's answer is no list".into()).into());
+            let items = match page.get_mut("items").map(Value::take) {
+                Some(Value::Array(items)) => items,
+                Some(Value::Null) | None if page["kind"] == "LeaseList" => Vec::new(),
+                _ => return Err(Trouble::Away("the API server's answer is no list".into()).into()),
             };
             for item in items {
-                records.push(Record::read(item)?);
+                match Record::read(item)? {
+                    Ok(record) => records.push(record),
+                    Err(lease) if name.is_none() => unreadable.push(lease),
+                    Err(lease) => return Err(Trouble::from(lease).into()),
+                }
             }
             match page["metadata"]["continue"].as_str() {
-                None | Some("") => return Ok(Listing { version, records }),
+                None | Some("") => {
+                    return Ok(Listing {
+                        version,
+                        records,
+                        unreadable,
+                    });
+                }
                 Some(next) => place = format!("&continue={}", encoded(next)),
             }
         }
@@ -253,20 +275,35 @@ impl Api {
     }
 
     async fn send(&self, verb: Verb, rest: &str, body: Option<&Value>) -> Result<Answer, Trouble> {
-        let route = self.connection.lock().await.route().await?;
-        let request = route
-            .request
+        let (request, route) = self.request(verb, rest, body).await?;
+        if let Some(response) = route.client.send_on_idle(request).await {
+            return Answer::read(response, &route.client, verb).await;
+        }
+        // A new connection gets the files as they are now.
+        self.connection.lock().await.reset();
+        let (request, route) = self.request(verb, rest, body).await?;
+        match route.client.send_on_new(request).await {
+            Ok(response) => Answer::read(response, &route.client, verb).await,
+            Err(error) => Err(unreached(&route.server, &cause_of(&error))),
+        }
+    }
+
+    async fn request(
+        &self,
+        verb: Verb,
+        rest: &str,
+        body: Option<&Value>,
+    ) -> Result<(Request<Full<Bytes>>, Route), Trouble> {
+        let mut route = self.connection.lock().await.route().await?;
+        let request = std::mem::take(&mut route.request)
             .method(verb.method())
-            .uri(route.path + rest)
+            .uri(format!("{}{rest}", route.path))
             .header(ACCEPT, "application/json")
             .header(CONTENT_TYPE, "application/json")
             .header(USER_AGENT, concat!("fencegate/", env!("CARGO_PKG_VERSION")))
             .body(body.map(Value::to_string).unwrap_or_default().into())
             .map_err(|error| Trouble::Refused(error.to_string()))?;
-        match route.client.send(request).await {
-            Ok(response) => Answer::read(response, &route.client, verb).await,
-            Err(error) => Err(unreached(&route.server, &cause_of(&error))),
-        }
+        Ok((request, route))
     }
 }
 
@@ -298,8 +335,10 @@ impl Event {
     fn read(mut event: Value) -> Result<Event, WatchError> {
         let object = event.get_mut("object").map(Value::take).unwrap_or_default();
         match event["type"].as_str() {
-            Some("ADDED" | "MODIFIED") => Ok(Event::Written(Record::read(object)?)),
-            Some("DELETED") => Ok(Event::Deleted(Record::read(object)?)),
+            Some("ADDED" | "MODIFIED") => {
+                Ok(Record::read(object)?.map_or_else(Event::Unreadable, Event::Written))
+            }
+            Some("DELETED") => Ok(Record::read(object)?.map_or_else(Event::Unreadable, Event::Deleted)),
             Some("BOOKMARK") => Ok(Event::Bookmark(version_of(&object)?)),
             _ if object["code"] == 410 => Err(WatchError::Compacted),
             _ => Err(Trouble::Away(format!("the watch has failed: {}", message_of(&object))).into()),

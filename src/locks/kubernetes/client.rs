@@ -1,6 +1,7 @@
-//! HTTP/1.1 to one API server. Connections are used again.
+//! HTTP/1.1 to one API server. Connections are used again. The caller has to limit the time of a request.
 
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -13,30 +14,28 @@ use crate::net::{ClientTls, HttpClient, Stream, dial};
 
 pub(super) struct Client {
     server: Uri,
-    tls: Option<ClientTls>,
+    tls: Option<Arc<ClientTls>>,
     idle: Mutex<Vec<(HttpClient, Instant)>>,
 }
 
+/// The answer's body ends when the connection is dropped.
+type Sent = (Response<Incoming>, HttpClient);
+
 impl Client {
-    pub(super) fn new(server: Uri, tls: Option<ClientTls>) -> Client {
+    pub(super) fn new(server: Uri, tls: Option<Arc<ClientTls>>) -> Client {
         let idle = Mutex::default();
         Client { server, tls, idle }
     }
 
-    /// The answer's body ends when the connection is dropped. The caller has to limit the time.
-    pub(super) async fn send(
-        &self,
-        request: Request<Full<Bytes>>,
-    ) -> io::Result<(Response<Incoming>, HttpClient)> {
+    /// `None` if no connection is idle, or if the server has closed it. All our requests may be sent twice.
+    pub(super) async fn send_on_idle(&self, request: Request<Full<Bytes>>) -> Option<Sent> {
         let idle = self.idle.lock().pop();
-        // The server may have closed it. All our requests may be sent twice.
-        if let Some((mut connection, since)) = idle
-            && since.elapsed() < IDLE_MAX
-            && connection.ready().await.is_ok()
-            && let Ok(response) = connection.send(request.clone()).await
-        {
-            return Ok((response, connection));
-        }
+        let (mut connection, _) = idle.filter(|(_, since)| since.elapsed() < IDLE_MAX)?;
+        connection.ready().await.ok()?;
+        Some((connection.send(request).await.ok()?, connection))
+    }
+
+    pub(super) async fn send_on_new(&self, request: Request<Full<Bytes>>) -> io::Result<Sent> {
         let mut connection = HttpClient::new(self.connect().await?).await?;
         Ok((connection.send(request).await?, connection))
     }

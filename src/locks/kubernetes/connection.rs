@@ -14,6 +14,7 @@ use super::credentials::{Config, Source};
 use super::kubeconfig::{User, data_or_file};
 use super::plugin::Plugin;
 use super::record::is_namespace;
+use crate::clients::tls::warn_of_renewal;
 use crate::locks::Trouble;
 use crate::net::{Check, Checked, ClientTls, Contents, Like};
 
@@ -23,10 +24,10 @@ pub(super) struct Connection {
     /// It never changes once it is known.
     namespace: Option<String>,
     config: Option<Config>,
-    /// The files may have changed since `config` was read.
-    is_stale: bool,
-    /// With the plugin's certificate that it shows.
+    /// With the plugin's certificate that it shows. `None` if the files have to be read again.
     client: Option<(Arc<Client>, Option<String>)>,
+    /// That of the last client. It stays in use while a certificate and its key are replaced.
+    last_tls: Option<Arc<ClientTls>>,
     plugin: Plugin,
     /// The last text of the token file.
     token: Option<String>,
@@ -49,8 +50,8 @@ impl Connection {
             source,
             namespace,
             config: None,
-            is_stale: false,
             client: None,
+            last_tls: None,
             plugin: Plugin::default(),
             token: None,
         }
@@ -58,7 +59,7 @@ impl Connection {
 
     /// The next request reads the files again and uses a new connection.
     pub(super) fn reset(&mut self) {
-        (self.client, self.is_stale) = (None, true);
+        self.client = None;
     }
 
     /// Like [`Connection::reset`], and a plugin is run again.
@@ -68,7 +69,7 @@ impl Connection {
     }
 
     pub(super) async fn route(&mut self) -> Result<Route, Trouble> {
-        if self.config.is_none() || std::mem::take(&mut self.is_stale) {
+        if self.client.is_none() {
             match self.source.load() {
                 Ok(config) => self.config = Some(config),
                 Err(error) if self.config.is_none() => return Err(Trouble::refused(error)),
@@ -117,11 +118,7 @@ impl Connection {
         let certificate = pair.map(|(certificate, _)| certificate);
         let client = match &self.client {
             Some((client, shown)) if shown.as_ref() == certificate => client.clone(),
-            _ => Arc::new(client_of(config, pair).map_err(|error| {
-                Trouble::Refused(format!(
-                    "the certificates or credentials for Kubernetes can't be used: {error}"
-                ))
-            })?),
+            _ => Arc::new(client_of(config, pair, &mut self.last_tls)?),
         };
         self.client = Some((client.clone(), certificate.cloned()));
         let authority = config
@@ -139,13 +136,30 @@ impl Connection {
     }
 }
 
-fn client_of(config: &Config, issued: Option<(&String, &String)>) -> Result<Client, Box<dyn Error>> {
+fn client_of(
+    config: &Config,
+    issued: Option<(&String, &String)>,
+    last_tls: &mut Option<Arc<ClientTls>>,
+) -> Result<Client, Trouble> {
     let server = config.server.clone();
-    let cluster = &config.cluster;
-    let user = &config.user;
     if server.scheme_str() == Some("http") {
         return Ok(Client::new(server, None));
     }
+    match tls_of(config, issued) {
+        Ok(tls) => *last_tls = Some(Arc::new(tls)),
+        Err(error) if last_tls.is_some() => warn_of_renewal(&error.to_string()),
+        Err(error) => {
+            return Err(Trouble::Refused(format!(
+                "the certificates or credentials for Kubernetes can't be used: {error}"
+            )));
+        }
+    }
+    Ok(Client::new(server, last_tls.clone()))
+}
+
+fn tls_of(config: &Config, issued: Option<(&String, &String)>) -> Result<ClientTls, Box<dyn Error>> {
+    let cluster = &config.cluster;
+    let user = &config.user;
     let (certificate, key) = match issued {
         Some((certificate, key)) => (Some(certificate.clone().into()), Some(key.clone().into())),
         None => (
@@ -177,7 +191,7 @@ fn client_of(config: &Config, issued: Option<(&String, &String)>) -> Result<Clie
     let tls = Check::new(&contents, Like::Go, checked)
         .and_then(|check| ClientTls::of_contents(contents, check, name, Some("http/1.1")))
         .map_err(|unfit| unfit.for_options("certificate-authority", "client-certificate"))?;
-    Ok(Client::new(server, Some(tls)))
+    Ok(tls)
 }
 
 fn request_of(user: &User, token: Option<&str>) -> Result<Builder, Trouble> {

@@ -96,6 +96,11 @@ impl LeaseElection {
         match self.next_event().await {
             Ok(Some(Event::Written(record))) => self.terms.see(record.version, Some(record)),
             Ok(Some(Event::Deleted(record))) => self.terms.see(record.version, None),
+            // It may have ended the term, so no later write counts.
+            Ok(Some(Event::Unreadable(lease))) => {
+                (self.watch, self.has_gap) = (None, true);
+                return Err(lease.into());
+            }
             Ok(Some(Event::Bookmark(version))) => self.terms.pass(version),
             Ok(None) => {
                 self.watch = None;

@@ -6,13 +6,14 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::api::{Api, Event, Listing, Watch, WatchError};
-use super::record::{Record, is_name};
+use super::record::{Item, Unreadable, is_name};
 use super::term::{Term, free_at, state_of};
 use super::url_error::KubernetesUrlError;
 use crate::base::Token;
 use crate::base::clock::boot_now;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
+use crate::locks::warnings::warn;
 use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
 
 pub(super) struct LeaseObserver {
@@ -44,8 +45,11 @@ impl Observer for LeaseObserver {
             let Some(lock) = locks.first() else {
                 return self.present_version().await.map(|_| Vec::new());
             };
-            let record = self.get(lock).await?;
-            Ok(vec![record.as_ref().map_or(LockState::Free(None), state_of)])
+            Ok(vec![match self.get(lock).await? {
+                Some(Ok(record)) => state_of(&record),
+                Some(Err(lease)) => unclear(&lease),
+                None => LockState::Free(None),
+            }])
         })
     }
 
@@ -89,8 +93,13 @@ impl Observer for LeaseObserver {
 
     fn judge<'a>(&'a mut self, lock: &'a str, tokens: &'a [Token]) -> Option<Doing<'a, Vec<bool>>> {
         Some(Box::pin(async move {
-            let Some(record) = self.get(lock).await? else {
-                return Ok(vec![false; tokens.len()]);
+            let record = match self.get(lock).await? {
+                Some(Ok(record)) => record,
+                Some(Err(lease)) => {
+                    warn(&lease.to_string());
+                    return Ok(Vec::new());
+                }
+                None => return Ok(vec![false; tokens.len()]),
             };
             let term = Term::new(record, self.judged.remove(lock), false, boot_now());
             if self.judged.len() >= JUDGED_MAX {
@@ -120,9 +129,9 @@ impl LeaseObserver {
     }
 
     /// A lock's name comes from a client's request, and may be one that no Lease can have.
-    async fn get(&self, lock: &str) -> Result<Option<Record>, Trouble> {
+    async fn get(&self, lock: &str) -> Result<Option<Item>, Trouble> {
         match is_name(lock) {
-            true => self.api.get(lock).await,
+            true => self.api.get_item(lock).await,
             false => Ok(None),
         }
     }
@@ -132,7 +141,12 @@ impl LeaseObserver {
         Ok(self.api.list(Some("fencegate"), None).await?.version)
     }
 
-    fn see_all(&mut self, Listing { version, records }: Listing, prefix: &str) -> News {
+    fn see_all(&mut self, listing: Listing, prefix: &str) -> News {
+        let Listing {
+            version,
+            records,
+            unreadable,
+        } = listing;
         let mut known = std::mem::take(&mut self.terms);
         let mut news = Vec::new();
         let now = Instant::now();
@@ -142,6 +156,10 @@ impl LeaseObserver {
         {
             let last = known.remove(&record.name);
             news.push(self.see(Term::new(record, last, false, boot_now())));
+        }
+        for lease in unreadable.iter().filter(|lease| lease.name.starts_with(prefix)) {
+            known.remove(&lease.name);
+            news.push((lease.name.clone(), unclear(lease)));
         }
         // Only for Leases that were seen: with a wrong name or namespace, the mark would shut the true holder out.
         news.extend(known.into_keys().map(|deleted| (deleted, free_at(version))));
@@ -202,7 +220,7 @@ impl LeaseObserver {
         (following.heard_at, following.answered_at) = (Instant::now(), Instant::now());
         following.version = match &event {
             Event::Written(record) | Event::Deleted(record) => record.version,
-            Event::Bookmark(version) => *version,
+            Event::Unreadable(Unreadable { version, .. }) | Event::Bookmark(version) => *version,
         };
         Ok(match event {
             Event::Written(record) if record.name.starts_with(prefix) => {
@@ -211,6 +229,10 @@ impl LeaseObserver {
             }
             Event::Deleted(record) if self.terms.remove(&record.name).is_some() => {
                 vec![(record.name, free_at(record.version))]
+            }
+            Event::Unreadable(lease) if lease.name.starts_with(prefix) => {
+                self.terms.remove(&lease.name);
+                vec![(lease.name.clone(), unclear(&lease))]
             }
             _ => Vec::new(),
         })
@@ -234,6 +256,11 @@ impl LeaseObserver {
         }
         Ok(vec![(name.clone(), term.state())])
     }
+}
+
+fn unclear(lease: &Unreadable) -> LockState {
+    warn(&lease.to_string());
+    LockState::Unclear
 }
 
 const PACE: Duration = Duration::from_secs(1);

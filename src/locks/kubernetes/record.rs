@@ -20,7 +20,7 @@ pub(super) struct Record {
     pub(super) object: Value,
 }
 
-/// What the contenders write. A field that is left out is empty or 0.
+/// What the contenders write. A field that is left out or `null` is empty or 0.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Spec {
@@ -33,23 +33,54 @@ pub(super) struct Spec {
     pub(super) strategy: String,
 }
 
+/// A Lease of which only the name and the version can be read. It proves neither a holder nor a free lock.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the Lease {name:?} has a form that fencegate can't read; correct it, or delete it when nobody holds it"
+)]
+pub(super) struct Unreadable {
+    pub(super) name: String,
+    pub(super) version: u64,
+}
+
+/// One Lease among others, which an unreadable one must not stop.
+pub(super) type Item = Result<Record, Unreadable>;
+
+impl Spec {
+    /// The API server writes a time that is not set as `null`.
+    fn read(spec: &Value) -> Option<Spec> {
+        if spec.is_null() {
+            return Some(Spec::default());
+        }
+        let mut members = spec.as_object()?.clone();
+        members.retain(|_, value| !value.is_null());
+        Spec::deserialize(Value::Object(members)).ok()
+    }
+}
+
+impl From<Unreadable> for Trouble {
+    fn from(lease: Unreadable) -> Trouble {
+        Trouble::Away(lease.to_string())
+    }
+}
+
 impl Record {
-    pub(super) fn read(object: Value) -> Result<Record, Trouble> {
+    pub(super) fn read(object: Value) -> Result<Item, Trouble> {
         let metadata = &object["metadata"];
-        let spec = object
-            .get("spec")
-            .map_or_else(|| Some(Spec::default()), |spec| Spec::deserialize(spec).ok());
-        let (Some(name), Some(uid), Some(spec)) = (metadata["name"].as_str(), metadata["uid"].as_str(), spec)
-        else {
+        let Some(name) = metadata["name"].as_str().map(str::to_owned) else {
             return Err(Trouble::Away("the API server's answer is no Lease".into()));
         };
-        Ok(Record {
-            name: name.to_owned(),
-            version: version_of(&object)?,
+        let version = version_of(&object)?;
+        let (Some(uid), Some(spec)) = (metadata["uid"].as_str(), Spec::read(&object["spec"])) else {
+            return Ok(Err(Unreadable { name, version }));
+        };
+        Ok(Ok(Record {
+            name,
+            version,
             uid: uid.to_owned(),
             spec,
             object,
-        })
+        }))
     }
 
     /// The holder's identity. `None` if the Lease is free.

@@ -104,7 +104,9 @@ async fn judge(observer: &mut dyn Observer, open: &mut Vec<Question>) -> Result<
             .binary_search(&question.token)
             .ok()
             .and_then(|at| verdicts.get(at));
-        let _client_has_left = question.answer.send(verdict == Some(&true));
+        if let Some(is_holder) = verdict {
+            let _client_has_left = question.answer.send(*is_holder);
+        }
     }
     Ok(true)
 }

@@ -26,6 +26,7 @@ fn a_process_gets_the_number_of_its_first_term_and_no_other() {
             ("ends", each_end_of_a_term_ends_the_command),
             ("predecessor", the_record_of_a_predecessor_gives_no_number),
             ("leftover", a_leftover_process_that_renews_gives_no_number),
+            ("coordinated", a_term_without_an_acquire_time_is_followed),
             ("crash", a_crash_ends_the_rest_of_the_command),
             ("rights", three_verbs_on_one_lease_are_enough),
             ("resigns", a_command_that_resigns_at_its_stop_keeps_its_exit_code),
@@ -56,6 +57,23 @@ pub fn elect(cluster: &Kubernetes, lease: &str, holder: &str) -> u64 {
 fn renew(cluster: &Kubernetes, lease: &str) -> u64 {
     let now = chrono::Utc::now().format("%FT%T%.6fZ").to_string();
     cluster.patch_lease(lease, &json!({ "spec": { "renewTime": now } }))
+}
+
+/// The control plane writes such Leases under coordinated leader election. The server shows the time as `null`.
+fn a_term_without_an_acquire_time_is_followed(cluster: &Kubernetes) {
+    let choose = |holder| {
+        let spec = json!({ "holderIdentity": holder, "acquireTime": "0001-01-01T00:00:00.000000Z" });
+        cluster.put_lease("coordinated", &spec)
+    };
+    let (stub, _gate, url) = gate();
+    choose("A");
+    let mut b = Follower::start(&cluster.url("coordinated"), "B", &url, IDLE);
+    let number = choose("B");
+    renew(cluster, "coordinated");
+    assert!(write(&b).unwrap() < 300);
+    assert_eq!(stub.tokens(), [number]);
+    choose("C");
+    b.exits(76, "\"C\" has the Lease now");
 }
 
 fn gate() -> (Stub, Gate, String) {

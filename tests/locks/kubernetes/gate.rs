@@ -16,6 +16,7 @@ pub const ALL: &[Scenario] = &[
         watched_elector,
     ),
     ("a gate that starts within a term finds its beginning", late_gate),
+    ("a time that is null stops nothing", null_time),
     ("the gate names a missing right", missing_right),
 ];
 
@@ -127,6 +128,25 @@ fn elector(cluster: &Kubernetes) {
     guarded.write("docs", resumed).is_ok();
     cluster.put_lease("elector-docs", &json!({}));
     guarded.assert_unknown("docs", &[last]);
+}
+
+/// The control plane writes such Leases under coordinated leader election.
+fn null_time(cluster: &Kubernetes) {
+    let put = |lease, holder| {
+        let mut spec = held_by(holder, 1, 0);
+        spec["acquireTime"] = json!("0001-01-01T00:00:00.000000Z");
+        cluster.put_lease(lease, &spec)
+    };
+    put("stranger", "x");
+    assert_eq!(
+        cluster.lease("stranger")["spec"].get("acquireTime"),
+        Some(&json!(null))
+    );
+    let guarded = Guarded::new(cluster, "null", "confirm: true");
+    guarded.write("docs", put("null-docs", "a")).is_ok();
+    let next = put("null-docs", "b");
+    guarded.wait_for_mark(next);
+    guarded.write("docs", next).is_ok();
 }
 
 fn watched_elector(cluster: &Kubernetes) {

@@ -5,6 +5,7 @@ mod faults;
 mod gate;
 mod kubeconfig;
 mod lock;
+mod unreadable;
 mod urls;
 
 use std::process::Command;
