@@ -17,6 +17,7 @@ mod kubernetes;
 mod last_line;
 mod names;
 mod no_files;
+mod one_key;
 mod random_leases;
 mod redis;
 mod renewed_files;

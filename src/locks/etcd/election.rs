@@ -10,9 +10,9 @@ use etcd_client::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::PAUSE;
 use super::cluster::Cluster;
 use super::url_error::EtcdUrlError;
+use super::{PAUSE, one_key};
 use crate::base::pause::Pause;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
@@ -32,6 +32,8 @@ pub(super) struct EtcdElection {
     /// The revision of the last read.
     read_at: i64,
     watch: Watch,
+    /// The application may turn out to have an election of one key.
+    may_be_one_key: bool,
 }
 
 enum Watch {
@@ -87,6 +89,7 @@ impl Election for EtcdElection {
             };
             if timeout(QUIET_MAX, news).await.is_err() {
                 let _only_a_precaution = within(PATIENCE, self.pass_empty_revisions()).await;
+                let _only_a_warning = within(PATIENCE, self.warn_of_one_key()).await;
             }
             Ok(())
         })
@@ -103,6 +106,7 @@ impl EtcdElection {
             revision: 0,
             read_at: 0,
             watch: Watch::Broken,
+            may_be_one_key: true,
         })
     }
 
@@ -252,6 +256,26 @@ impl EtcdElection {
                 _ => break,
             }
         }
+        Ok(())
+    }
+
+    /// Such a key need not name its holder: Python's etcd3 writes a random value.
+    async fn warn_of_one_key(&mut self) -> Result<(), Trouble> {
+        self.may_be_one_key &= self.succession.records().next().is_none();
+        if !self.may_be_one_key {
+            return Ok(());
+        }
+        let name = &self.prefix[..self.prefix.len() - 1];
+        let keys = one_key::read(&self.etcd, &[name]).await?;
+        let has_lease = keys.iter().flatten().flatten().any(|key| key.lease() != 0);
+        if has_lease {
+            warn(&format!(
+                "the election has no keys below its name, but {name:?} itself is a key with a lease. --follow can't \
+                 follow such a lock of one key, so the command gets no token; let the command send the key's \
+                 create_revision itself, or use etcd's own election"
+            ));
+        }
+        self.may_be_one_key = keys.is_some() && !has_lease;
         Ok(())
     }
 

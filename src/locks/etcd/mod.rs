@@ -15,6 +15,7 @@ mod cluster;
 mod election;
 mod errors;
 mod observer;
+mod one_key;
 mod risks;
 mod unused_variables;
 mod url_error;

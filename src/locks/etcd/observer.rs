@@ -1,24 +1,32 @@
-//! Follows all locks below a prefix with one list and one watch.
+//! Follows all locks below a prefix with one list and one watch. A lock is a queue, or else [one key](one_key).
 
 use std::collections::HashMap;
 
 use etcd_client::{
-    EventType, GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse, WatchOptions, WatchResponse, WatchStream,
+    EventType, GetOptions, KeyValue, SortOrder, SortTarget, Txn, TxnOp, TxnOpResponse, WatchOptions,
+    WatchResponse, WatchStream,
 };
 use tokio::time::{sleep, timeout};
 
 use super::super::observer::{Changes, LockState, Observer, QUIET_MAX};
 use super::super::{Doing, Number, Trouble};
 use super::cluster::Cluster;
-use super::{PAUSE, created, oldest};
+use super::{PAUSE, created, oldest, one_key};
 use crate::base::Token;
 use crate::base::pause::Pause;
+use crate::locks::warnings::warn;
 
 pub(super) struct EtcdObserver {
     etcd: Cluster,
     /// The keys of each lock with their numbers. The holder's is the first.
     queues: HashMap<String, Vec<(i64, Box<str>)>>,
-    /// The revision of `queues`; `None` if they have to be listed.
+    /// What each key with a lease shows of the lock of its own name.
+    leased: HashMap<String, LockState>,
+    /// The one lock that matters. The prefix has only its queue.
+    only_lock: Option<String>,
+    /// The watch also has the key of `only_lock`.
+    is_wide: bool,
+    /// The revision of `queues` and `leased`; `None` if they have to be listed.
     revision: Option<i64>,
     /// The watch, and the number of its connection.
     watch: Option<(WatchStream, u64)>,
@@ -38,8 +46,14 @@ impl Observer for EtcdObserver {
                 TxnOpResponse::Get(get) => LockState::of(created(get.kvs()).map(number), true),
                 _ => LockState::Unclear,
             });
-            Ok(states.collect())
+            let mut states: Vec<_> = states.collect();
+            self.add_single_keys(locks, &mut states).await?;
+            Ok(states)
         })
+    }
+
+    fn limit_to(&mut self, lock: &str) {
+        self.only_lock = Some(lock.to_owned());
     }
 
     /// The end of a holder takes a revision too, so the watch's mark is not above it.
@@ -86,17 +100,42 @@ impl EtcdObserver {
         EtcdObserver {
             etcd,
             queues: HashMap::new(),
+            leased: HashMap::new(),
+            only_lock: None,
+            is_wide: false,
             revision: None,
             watch: None,
         }
     }
 
-    /// Reads all queues in pages, as they are at one revision.
+    /// Replaces the states of the locks without a queue. A holder that was there during both reads is found.
+    async fn add_single_keys(&self, locks: &[String], states: &mut [LockState]) -> Result<(), Trouble> {
+        let all = locks.iter().map(String::as_str).zip(states);
+        let (names, states): (Vec<_>, Vec<_>) = all
+            .filter(|(name, state)| **state == LockState::Free(None) && !name.is_empty())
+            .unzip();
+        if names.is_empty() {
+            return Ok(());
+        }
+        let keys = one_key::read(&self.etcd, &names).await?.unwrap_or_default();
+        for (state, key) in states.into_iter().zip(keys) {
+            let Some(key) = key else { continue };
+            *state = one_key::state_of(&key);
+            match state {
+                LockState::Held(_) => {}
+                LockState::Free(_) => warn(NO_LEASE),
+                LockState::Unclear => warn(REWRITTEN),
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads all keys in pages, as they are at one revision.
     async fn list(&mut self, prefix: &str) -> Result<Changes, Trouble> {
         self.queues.clear();
-        // No UTF-8 text has the byte 0xFF.
-        let end = [prefix.as_bytes(), &[0xFF]].concat();
-        let (mut after, mut revision) = (prefix.as_bytes().to_vec(), 0);
+        self.leased.clear();
+        let end = end_of(prefix);
+        let (mut after, mut revision) = (prefix.as_bytes().to_vec(), self.list_only_lock(prefix).await?);
         loop {
             after.push(0);
             let options = GetOptions::new()
@@ -108,18 +147,52 @@ impl EtcdObserver {
             if revision == 0 {
                 revision = page.header().map_or(0, |header| header.revision());
             }
-            page.kvs().iter().for_each(|key| self.enqueue(key));
+            for key in &self.with_leases(page.kvs(), revision).await? {
+                self.enqueue(key);
+                self.note_lease(key);
+            }
             match page.kvs().last() {
                 Some(last) if page.more() => after = last.key().to_vec(),
                 _ => break,
             }
         }
         self.revision = Some(revision);
-        let held = self
-            .queues
-            .iter()
-            .map(|(lock, queue)| (lock.clone(), LockState::Held(number(queue[0].0))));
-        Ok(Changes::All(held.collect()))
+        let locks = self.queues.keys().chain(self.leased.keys());
+        Ok(Changes::All(
+            locks.map(|lock| (lock.clone(), self.state(lock))).collect(),
+        ))
+    }
+
+    /// Reads the key of `only_lock`, if this user may watch it together with the queue. Returns the revision, or 0.
+    async fn list_only_lock(&mut self, prefix: &str) -> Result<i64, Trouble> {
+        let Some(lock) = self.only_lock.clone() else {
+            return Ok(0);
+        };
+        let whole = GetOptions::new().with_range(end_of(prefix)).with_count_only();
+        let txn = Txn::new().and_then([TxnOp::get(&*lock, None), TxnOp::get(&*lock, Some(whole))]);
+        let answer = self.etcd.txn_if_allowed(&txn).await?;
+        self.is_wide = answer.is_some();
+        let Some(answer) = answer else { return Ok(0) };
+        if let Some(TxnOpResponse::Get(own)) = answer.op_responses().first() {
+            own.kvs().iter().for_each(|key| self.note_lease(key));
+        }
+        Ok(answer.header().map_or(0, |header| header.revision()))
+    }
+
+    /// etcd 3.7 leaves the leases out of a list of keys, unless that is sorted by the values.
+    async fn with_leases(&self, page: &[KeyValue], revision: i64) -> Result<Vec<KeyValue>, Trouble> {
+        let Some((first, last)) = page.first().zip(page.last()) else {
+            return Ok(Vec::new());
+        };
+        if page.iter().any(|key| key.lease() != 0) {
+            return Ok(page.to_vec());
+        }
+        let options = GetOptions::new()
+            .with_range([last.key(), &[0]].concat())
+            .with_keys_only()
+            .with_sort(SortTarget::Value, SortOrder::Ascend)
+            .with_revision(revision);
+        Ok(self.etcd.get(first.key(), Some(options)).await?.take_kvs())
     }
 
     /// Waits for the watch's next message. A watch that broke is continued after `revision`.
@@ -144,10 +217,12 @@ impl EtcdObserver {
         }
         self.watch = quiet.filter(|(_, connection)| *connection == self.etcd.last_connection());
         if self.watch.is_none() {
-            let options = WatchOptions::new()
-                .with_prefix()
-                .with_start_revision(revision + 1);
-            let watch = self.etcd.watch(prefix.as_bytes(), options).await?;
+            let options = WatchOptions::new().with_start_revision(revision + 1);
+            let (start, options) = match self.only_lock.as_deref().filter(|_| self.is_wide) {
+                Some(lock) => (lock, options.with_range(end_of(prefix))),
+                None => (prefix, options.with_prefix()),
+            };
+            let watch = self.etcd.watch(start.as_bytes(), options).await?;
             self.watch = Some((watch, self.etcd.last_connection()));
         }
         Ok(News::Nothing)
@@ -161,6 +236,10 @@ impl EtcdObserver {
             .filter_map(|event| Some((event.event_type(), event.kv()?)))
         {
             self.revision = Some(key.mod_revision());
+            if self.only_lock.as_ref().is_some_and(|lock| !is_of(lock, key)) {
+                continue;
+            }
+            changes.extend(self.change_own_lock(kind, key));
             let Some((lock, place)) = split(key) else { continue };
             let before = self.holder(lock);
             match kind {
@@ -169,10 +248,40 @@ impl EtcdObserver {
             }
             let holder = self.holder(lock);
             if holder != before {
+                // The queue's holder is gone, also if an older key counts from now on.
                 changes.push((lock.to_owned(), LockState::of(holder, true)));
+                let single = self.leased.get(lock).filter(|_| holder.is_none());
+                changes.extend(single.map(|state| (lock.to_owned(), *state)));
             }
         }
         changes
+    }
+
+    /// What an event changes for the lock that has the key's own name.
+    fn change_own_lock(&mut self, kind: EventType, key: &KeyValue) -> Option<(String, LockState)> {
+        let lock = key.key_str().ok()?;
+        let before = self.state(lock);
+        self.leased.remove(lock);
+        if kind == EventType::Put {
+            self.note_lease(key);
+        }
+        let state = self.state(lock);
+        (state != before).then(|| (lock.to_owned(), state))
+    }
+
+    fn note_lease(&mut self, key: &KeyValue) {
+        if let Ok(lock) = key.key_str()
+            && key.lease() != 0
+        {
+            self.leased.insert(lock.to_owned(), one_key::state_of(key));
+        }
+    }
+
+    fn state(&self, lock: &str) -> LockState {
+        let of_queue = self.holder(lock).map(LockState::Held);
+        of_queue
+            .or(self.leased.get(lock).copied())
+            .unwrap_or(LockState::Free(None))
     }
 
     fn holder(&self, lock: &str) -> Option<Number> {
@@ -207,8 +316,22 @@ fn split(key: &KeyValue) -> Option<(&str, &str)> {
     key.key_str().ok()?.rsplit_once('/')
 }
 
+/// Between a lock's own key and its queue lie the keys of longer names.
+fn is_of(lock: &str, key: &KeyValue) -> bool {
+    matches!(key.key().strip_prefix(lock.as_bytes()), Some([] | [b'/', ..]))
+}
+
+/// The end of the range of all texts with this prefix. No UTF-8 text has the byte 0xFF.
+fn end_of(prefix: &str) -> Vec<u8> {
+    [prefix.as_bytes(), &[0xFF]].concat()
+}
+
 fn number(revision: i64) -> Number {
     Number::of(revision.unsigned_abs())
 }
 
 const PAGE: i64 = 5000;
+const NO_LEASE: &str = "a key in etcd has the name of a lock, but no lease, so it counts as no holder; if it is the lock, \
+    make it with a lease";
+const REWRITTEN: &str = "a key in etcd has the name of a lock, but was written again after it was made, so its holder is \
+    unknown and no token is confirmed; if it is the lock, write it only once, and renew only its lease";

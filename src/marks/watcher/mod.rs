@@ -278,10 +278,14 @@ impl Service {
 
     /// The client in `slot`. It is made anew if there is none, because its files may have been repaired.
     fn observer<'s>(&self, slot: &'s mut Option<Box<dyn Observer>>) -> Result<&'s mut dyn Observer, Trouble> {
-        let observer = slot
-            .take()
-            .map_or_else(|| self.config.url.observer(), Ok)
-            .map_err(Trouble::Refused)?;
+        let make = || {
+            let mut observer = self.config.url.observer().map_err(Trouble::Refused)?;
+            if self.config.names.is_one_lock() {
+                observer.limit_to(&self.config.names.prefix);
+            }
+            Ok::<_, Trouble>(observer)
+        };
+        let observer = slot.take().map_or_else(make, Ok)?;
         Ok(&mut **slot.insert(observer))
     }
 
