@@ -1,15 +1,16 @@
-//! A set of TCP addresses with one port, as `hold --catch` and `upstream.destinations` take it.
+//! A set of TCP addresses with one port or a range of ports, as `hold --catch` and `upstream.destinations` take it.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::ops::RangeInclusive;
 
 use ipnet::IpNet;
 
-/// `HOST:PORT`, `CIDR:PORT` or `*:PORT`.
+/// `HOST:PORT`, `CIDR:PORT` or `*:PORT`. In place of `PORT`, `FIRST-LAST` is a range.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Addresses {
     pub(crate) hosts: Hosts,
-    pub(crate) port: u16,
+    pub(crate) ports: RangeInclusive<u16>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -25,26 +26,34 @@ pub(crate) enum Hosts {
 impl Addresses {
     /// `None` if the text has another form.
     pub(crate) fn read(text: &str) -> Option<Addresses> {
-        let (hosts, port) = text.trim().rsplit_once(':')?;
+        let (hosts, ports) = text.trim().rsplit_once(':')?;
         // Without brackets, the last group of an IPv6 address would be taken for its port.
         if hosts.contains(':') && !hosts.contains([']', '/']) {
             return None;
         }
-        Some(Addresses {
-            hosts: Hosts::read(hosts)?,
-            port: port.parse().ok().filter(|port| *port != 0)?,
-        })
+        let (first, last) = ports.split_once('-').unwrap_or((ports, ports));
+        let ports = first.parse().ok()?..=last.parse().ok()?;
+        let hosts = Hosts::read(hosts)?;
+        (!ports.is_empty() && !ports.contains(&0)).then_some(Addresses { hosts, ports })
     }
 
     /// Whether it has this [`canonical`] address. A name has none, because nothing is resolved here.
     pub(crate) fn contains(&self, address: SocketAddr) -> bool {
-        self.port == address.port()
+        self.has_port(address.port())
             && match &self.hosts {
                 Hosts::Ip(ip) => *ip == address.ip(),
                 Hosts::Name(_) => false,
                 Hosts::Network(network) => network.contains(&address.ip()),
                 Hosts::Any => true,
             }
+    }
+
+    pub(crate) fn has_port(&self, port: u16) -> bool {
+        self.ports.contains(&port)
+    }
+
+    pub(crate) fn shares_port(&self, other: &Addresses) -> bool {
+        self.has_port(*other.ports.start()) || other.has_port(*self.ports.start())
     }
 
     pub(crate) fn name(&self) -> Option<&str> {
@@ -55,6 +64,10 @@ impl Addresses {
     }
 
     /// Whether it is `HOST:PORT`.
+    pub(crate) fn is_one_server(&self) -> bool {
+        self.is_one_host() && self.ports.len() == 1
+    }
+
     pub(crate) fn is_one_host(&self) -> bool {
         matches!(self.hosts, Hosts::Ip(_) | Hosts::Name(_))
     }
@@ -92,13 +105,17 @@ impl Hosts {
 
 impl fmt::Display for Addresses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let port = self.port;
+        let (port, last) = (*self.ports.start(), *self.ports.end());
         match &self.hosts {
             Hosts::Ip(ip) => SocketAddr::new(*ip, port).fmt(f),
             Hosts::Name(name) => write!(f, "{name}:{port}"),
             Hosts::Network(network) => write!(f, "{network}:{port}"),
             Hosts::Any => write!(f, "*:{port}"),
+        }?;
+        if last > port {
+            write!(f, "-{last}")?;
         }
+        Ok(())
     }
 }
 
@@ -129,12 +146,14 @@ mod tests {
             ("[fd00::/64]:1", "fd00::/64:1"),
             ("::ffff:0:0/96:1", "0.0.0.0/0:1"),
             ("*:1", "*:1"),
+            ("a-b:7-7", "a-b:7"),
+            ("[::]:1-65535", "[::1]:1-65535"),
         ] {
             assert_eq!(Addresses::read(text).unwrap().to_string(), clean);
             assert_eq!(Addresses::read(text), Addresses::read(clean));
         }
         for wrong in
-            "a a: :1 a:0 a:65536 a:* *.a:1 fd00::1:2 10.1:1 10.0.0.0/33:1 tcp://a:1 u@a:1 [a]:1".split(' ')
+            "a:2-1 a:0-1 a:1- a:-1 a:1-2-3 a a: :1 a:0 a:65536 a:* *.a:1 fd00::1:2 10.1:1 10.0.0.0/33:1 tcp://a:1 u@a:1 [a]:1".split(' ')
         {
             assert_eq!(Addresses::read(wrong), None, "{wrong}");
         }

@@ -4,12 +4,14 @@
 //! A seccomp filter (`filter.rs`) stops each `connect` of the job, and the kernel reports it (`calls.rs`). A thread
 //! (`supervisor.rs`) looks the address up (`table.rs`). If it is caught, the thread connects the job's own socket
 //! (`sockets.rs`) to a local port. All other calls go on unchanged, unless `--direct` refuses them (`direct.rs`).
+//! A job that asks such a socket for its peer gets the caught address (`peer_name.rs`).
 
 mod calls;
 mod direct;
 mod error;
 mod filter;
 mod old_addresses;
+mod peer_name;
 mod servers;
 mod sockets;
 mod supervisor;
@@ -26,6 +28,7 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use self::calls::Calls;
 pub(super) use self::direct::Direct;
 use self::error::CatchError;
+use self::filter::Reports;
 use self::old_addresses::OldAddresses;
 use self::sockets::Sockets;
 use self::supervisor::{Findings, Supervisor};
@@ -60,7 +63,7 @@ impl Catch {
         let addresses = addresses.ok_or(CatchError::Form)?;
         let first = || addresses[0].clone();
         let gate = Endpoint::read(url.trim()).map_err(|error| CatchError::Gate(first(), error))?;
-        let many = addresses.iter().find(|one| !one.is_one_host());
+        let many = addresses.iter().find(|one| !one.is_one_server());
         match (gate.protocol, many) {
             (Protocol::Tcp, _) if gate.resource().is_empty() => Err(CatchError::NoResource(first())),
             (Protocol::Tcp, _) | (_, None) => Ok(Catch { addresses, gate }),
@@ -89,13 +92,17 @@ impl Catcher {
             }
         }
         let sockets = Sockets::new()?;
-        let program = filter::program(sockets.are_made_here())?;
+        let reports = Reports {
+            new_sockets: sockets.are_made_here(),
+            // The clients of the protocols that a gate knows don't need it.
+            peer_names: catches.iter().any(|catch| catch.gate.protocol == Protocol::Tcp),
+        };
         let (commands, to_start) = channel::<Command>();
         let (started, children) = channel();
         let (installed, listener) = channel();
         let (ports, opened) = channel();
         thread::Builder::new().spawn(move || {
-            let _the_caller_waits = installed.send(filter::install(&program));
+            let _the_caller_waits = installed.send(filter::install(reports));
             for mut command in to_start {
                 let _the_caller_waits = started.send(command.spawn());
             }

@@ -139,6 +139,8 @@ pub(super) struct Caught {
     pub(super) destination: Destination,
     /// The host's one address of the other IP version. The gate may know only that one.
     pub(super) fallback: Option<SocketAddr>,
+    /// The port that shows whether the host's server is alive.
+    pub(super) lasting_port: u16,
 }
 
 impl Via {

@@ -120,11 +120,16 @@ impl Call {
         self.report.data.args[at] as i32
     }
 
+    /// An argument that is an address in the thread's memory.
+    pub(super) fn pointer(&self, at: usize) -> u64 {
+        self.report.data.args[at]
+    }
+
     /// The address of a `connect`. `None` if it is no IP address.
     pub(super) fn address(&self) -> io::Result<Option<SocketAddr>> {
         let mut bytes = [0_u8; 24];
         let len = usize::try_from(self.argument(2)).unwrap_or(0).min(bytes.len());
-        let (thread, at, given) = (self.thread(), self.report.data.args[1], &mut bytes[..len]);
+        let (thread, at, given) = (self.thread(), self.pointer(1), &mut bytes[..len]);
         read_memory(thread, at as usize, given).or_else(|error| match error.kind() {
             io::ErrorKind::PermissionDenied => {
                 inspect(thread, || File::open(format!("/proc/{thread}/mem")))?.read_exact_at(given, at)

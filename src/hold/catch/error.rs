@@ -11,7 +11,7 @@ use crate::hold::Stop;
 pub(in crate::hold) enum CatchError {
     #[error(
         "--catch needs ADDRESS[,ADDRESS…]=URL, where each ADDRESS is HOST:PORT, CIDR:PORT or *:PORT, \
-        for example kafka-1:9092,kafka-2:9092=tcp://gate:7000/events"
+        for example kafka-1:9092,kafka-2:9092=tcp://gate:7000/events. PORT may be a range, as 50000-50100"
     )]
     Form,
     #[error("--catch {0}: {1}")]
@@ -19,7 +19,7 @@ pub(in crate::hold) enum CatchError {
     #[error("--catch {0} lacks the resource, as tcp://gate:7000/events")]
     NoResource(Addresses),
     #[error(
-        "--catch {0} would send the traffic of many hosts to one store; name that store as HOST:PORT, \
+        "--catch {0} would send the traffic of many servers to one store; name that store as HOST:PORT, \
         or use a tcp:// listener with upstream.destinations"
     )]
     ManyHosts(Addresses),

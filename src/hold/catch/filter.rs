@@ -28,8 +28,16 @@ pub(super) fn is_native(call: &seccomp_data) -> bool {
     ARCHITECTURE.is_some_and(|(own, _)| own == call.arch)
 }
 
-/// With `makes_sockets`, it also reports the calls that [`super::sockets`] needs then.
-pub(super) fn program(makes_sockets: bool) -> io::Result<Program> {
+/// What the filter reports beside `connect`.
+#[derive(Clone, Copy)]
+pub(super) struct Reports {
+    /// The calls that [`super::sockets`] needs to make the job's sockets.
+    pub(super) new_sockets: bool,
+    /// `getpeername`.
+    pub(super) peer_names: bool,
+}
+
+fn program(reports: Reports) -> io::Result<Program> {
     let (own, foreign) = ARCHITECTURE.ok_or_else(|| io::Error::other("it needs x86-64 or arm64"))?;
     let allow = give(libc::SECCOMP_RET_ALLOW);
     let report = give(libc::SECCOMP_RET_USER_NOTIF);
@@ -51,7 +59,10 @@ pub(super) fn program(makes_sockets: bool) -> io::Result<Program> {
     ] {
         native.extend(on(call, &[&argument(flags_at)[..], &fast_open, &allow].concat()));
     }
-    if makes_sockets {
+    if reports.peer_names {
+        native.extend(on(libc::SYS_getpeername, &report));
+    }
+    if reports.new_sockets {
         let families = [libc::AF_INET, libc::AF_INET6].map(|family| on(family.into(), &report));
         native.extend(on(
             libc::SYS_socket,
@@ -81,17 +92,21 @@ pub(super) fn program(makes_sockets: bool) -> io::Result<Program> {
 }
 
 /// Puts the calling thread under the filter, and returns the descriptor that gets its reports.
-pub(super) fn install(program: &[sock_filter]) -> Result<OwnedFd, CatchError> {
+pub(super) fn install(mut reports: Reports) -> Result<OwnedFd, CatchError> {
     // With this flag of Linux 5.19, no signal interrupts a call that `hold` has begun to serve.
     let mut flags = libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV;
     let mut may_gain_privileges = true;
     loop {
-        let error = match set_filter(program, flags | libc::SECCOMP_FILTER_FLAG_NEW_LISTENER) {
+        let error = match set_filter(&program(reports)?, flags | libc::SECCOMP_FILTER_FLAG_NEW_LISTENER) {
             Ok(listener) => return Ok(listener),
             Err(error) => error,
         };
         match error.raw_os_error() {
-            Some(libc::EINVAL) if flags != 0 => flags = 0,
+            Some(libc::EINVAL) if flags != 0 => {
+                flags = 0;
+                // `hold` could write the answer into memory that an interrupted thread uses for something else.
+                reports.peer_names = false;
+            }
             Some(libc::EACCES) if std::mem::take(&mut may_gain_privileges) => {
                 rustix::thread::set_no_new_privs(true).map_err(io::Error::from)?;
             }

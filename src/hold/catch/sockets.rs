@@ -141,14 +141,22 @@ impl Sockets {
 
 /// Whether the call's socket makes no connection. Resolvers connect such sockets to sort a name's addresses.
 pub(super) fn is_for_datagrams(call: &Call) -> io::Result<bool> {
+    let name = protocol_of(call)?;
+    Ok(["UDP", "RAW", "PING"].iter().any(|kind| name.starts_with(kind)))
+}
+
+pub(super) fn is_ipv6(call: &Call) -> io::Result<bool> {
+    Ok(protocol_of(call)?.contains("v6"))
+}
+
+/// The kernel's name for it, as `TCP` or `UDPv6`.
+fn protocol_of(call: &Call) -> io::Result<String> {
     let mut name = [0_u8; 32];
     let socket = path(call.thread(), call.argument(0));
-    inspect(call.thread(), || {
+    let len = inspect(call.thread(), || {
         Ok(rustix::fs::getxattr(&socket, "system.sockprotoname", &mut name)?)
     })?;
-    Ok(["UDP", "RAW", "PING"]
-        .iter()
-        .any(|kind| name.starts_with(kind.as_bytes())))
+    Ok(String::from_utf8_lossy(&name[..len]).into_owned())
 }
 
 /// Whether the call's thread can reach the local ports.

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use super::calls::{Call, Calls, Reply};
 use super::direct::{Allowed, Unlisted};
 use super::old_addresses::OldAddresses;
+use super::peer_name;
 use super::sockets::{self, Sockets};
 use super::table::Table;
 use crate::base::addresses::canonical;
@@ -67,6 +68,9 @@ impl Supervisor {
                     .unwrap_or_else(|error| self.refuse(call, error));
             }
             Some(libc::SYS_socket) => return self.sockets.make(call).unwrap_or_else(Reply::from),
+            Some(libc::SYS_getpeername) => {
+                return peer_name::answer(call, &self.ports).unwrap_or(Reply::Continue);
+            }
             Some(libc::SYS_bind) => self.sockets.sweep(),
             Some(libc::SYS_listen) => drop(self.sockets.release(call)),
             Some(_) | None => {
@@ -79,6 +83,7 @@ impl Supervisor {
     fn connect(&mut self, call: &Call) -> io::Result<Reply> {
         if let Some(address) = call.address()?.map(canonical)
             && self.table.has_port(address.port())
+            && !self.ports.is_own(address)
             && !sockets::is_for_datagrams(call)?
         {
             if let Some(caught) = self.table.find(address) {
@@ -157,9 +162,6 @@ impl Supervisor {
 
     /// Decides on an address that only shares its port with a caught one.
     fn check_uncaught(&mut self, address: SocketAddr) -> Result<(), Unlisted> {
-        if self.ports.is_own(address) {
-            return Ok(());
-        }
         if let Some(allowed) = &mut self.allowed {
             return allowed.check(address);
         }

@@ -23,7 +23,7 @@ struct Entry {
     servers: Servers,
     /// The index of its `--catch`.
     catch: usize,
-    /// No other host is caught for its gate.
+    /// No other host or port is caught for its gate.
     is_only: bool,
 }
 
@@ -45,7 +45,7 @@ impl Table {
                 let entry = Entry {
                     servers,
                     catch: index,
-                    is_only: addresses.is_one_host() && for_gate().all(|other| other == addresses),
+                    is_only: addresses.is_one_server() && for_gate().all(|other| other == addresses),
                 };
                 if let Some(other) = entries
                     .iter()
@@ -69,7 +69,9 @@ impl Table {
     }
 
     pub(super) fn has_port(&self, port: u16) -> bool {
-        self.entries.iter().any(|entry| entry.servers.given.port == port)
+        self.entries
+            .iter()
+            .any(|entry| entry.servers.given.has_port(port))
     }
 
     /// If no host has this canonical address, the names are resolved again first: a node may have moved.
@@ -95,9 +97,30 @@ impl Table {
             catch: entry.catch,
             destination: Destination { address, is_only },
             fallback: other_family
-                .copied()
+                .map(|ip| SocketAddr::new(*ip, address.port()))
                 .filter(|_| entry.servers.resolved.len() == 2),
+            lasting_port: self.lasting_port(entry, address),
         })
+    }
+
+    /// A port of a range may be open for one connection only, as in FTP. A single port of the same host stands for it.
+    fn lasting_port(&self, entry: &Entry, address: SocketAddr) -> u16 {
+        let is_single = |one: &Entry| one.servers.given.ports.len() == 1;
+        let others = self
+            .entries
+            .iter()
+            .filter(|other| other.catch == entry.catch && is_single(other));
+        let mut ports = others.filter_map(|other| {
+            let port = *other.servers.given.ports.start();
+            other
+                .servers
+                .contains((address.ip(), port).into())
+                .then_some(port)
+        });
+        ports
+            .next()
+            .filter(|_| !is_single(entry))
+            .unwrap_or(address.port())
     }
 
     /// `None` unless this address is caught because a name has had it.
@@ -109,7 +132,7 @@ impl Table {
             .iter()
             .filter(|other| other.catch == entry.catch)
             .map(|other| &other.servers.given)
-            .filter(|other| other.port == name.port && *other != name);
+            .filter(|other| other.has_port(address.port()) && *other != name);
         name.name().is_some().then(|| Used {
             address,
             name: name.clone(),
@@ -120,10 +143,16 @@ impl Table {
     /// The caught addresses that include one of these hosts, or this whole network.
     pub(super) fn covering(&self, servers: &Servers) -> Option<&Addresses> {
         let covers = |caught: &&Servers| match (&caught.given.hosts, &servers.given.hosts) {
-            _ if caught.given.port != servers.given.port => false,
+            _ if !caught.given.shares_port(&servers.given) => false,
             (Hosts::Any, _) => true,
             (Hosts::Network(outer), Hosts::Network(inner)) => outer.contains(inner),
-            _ => servers.resolved.iter().any(|address| caught.contains(*address)),
+            _ => {
+                let port = *caught.given.ports.start().max(servers.given.ports.start());
+                servers
+                    .resolved
+                    .iter()
+                    .any(|ip| caught.contains((*ip, port).into()))
+            }
         };
         let caught = self.entries.iter().map(|entry| &entry.servers).find(covers)?;
         Some(&caught.given)

@@ -1,5 +1,5 @@
-//! The local ports of `--catch`. Each caught address gets its own, so that a client which asks its socket for the
-//! peer, and connects there again, reaches the same node.
+//! The local ports of `--catch`. Each caught address gets its own, so that a client which learns the local port
+//! from its socket, and connects there again, reaches the same node.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,7 +12,7 @@ use tokio::io::unix::AsyncFd;
 use tokio::runtime::Handle;
 
 use super::handshake::{Handshake, IGNORED_TTL};
-use super::{Caught, Port, Purpose, tcp_node};
+use super::{Caught, Port, Purpose, peer, tcp_node};
 use crate::endpoint::Protocol;
 use crate::hold::verdict::PortEvent;
 
@@ -81,6 +81,20 @@ impl CaughtPorts {
         self.open.values().find_map(|port| {
             let own = port.own_clients.lock();
             Some(own.values().find(|(own, _)| *own == inode)?.1.clone())
+        })
+    }
+
+    /// What `getpeername` would say if the socket with this inode were not caught. `None` if it isn't.
+    pub(in crate::hold) fn peer_of(&self, inode: u64) -> Option<io::Result<SocketAddr>> {
+        self.open.iter().find_map(|((_, address), port)| {
+            let own = port.own_clients.lock();
+            let (client, (_, copy)) = own.iter().find(|(_, (own, _))| *own == inode)?;
+            let (client, copy) = (*client, copy.upgrade());
+            drop(own);
+            match copy {
+                Some(socket) => Some(socket.peer_addr().map(|_| *address)),
+                None => peer::is_open(client, port.id.number).then_some(Ok(*address)),
+            }
         })
     }
 

@@ -53,7 +53,14 @@ pub(super) fn session_name(port: &Port) -> String {
 /// Opens an empty session.
 async fn is_alive(port: &Port) -> bool {
     let node = match port.purpose {
-        Purpose::Caught(caught) => caught,
+        Purpose::Caught(mut caught) => {
+            caught.destination.address.set_port(caught.lasting_port);
+            caught
+                .fallback
+                .iter_mut()
+                .for_each(|other| other.set_port(caught.lasting_port));
+            caught
+        }
         Purpose::Given | Purpose::FromReply => Caught {
             catch: 0,
             // A listener with one store takes any address.
@@ -62,6 +69,7 @@ async fn is_alive(port: &Port) -> bool {
                 is_only: true,
             },
             fallback: None,
+            lasting_port: 1,
         },
     };
     sleep(DYING).await;

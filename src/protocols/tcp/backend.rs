@@ -16,8 +16,8 @@ section! {
     pub struct BackendKeys = "an upstream" => TcpUpstreamKeys {
         /// The store's address: tcp://HOST:PORT or unix:/PATH. Required without destinations.
         url: Optional<TcpUrl> => "tcp://127.0.0.1:7000",
-        /// In place of url: the nodes of a cluster, as HOST:PORT or CIDR:PORT. Each session goes to the node that
-        /// its job under hold --catch has asked for.
+        /// In place of url: the nodes of a cluster, as HOST:PORT or CIDR:PORT. PORT may be a range, as
+        /// 50000-50100. Each session goes to the node that its job under hold --catch has asked for.
         destinations: Optional<List<Nodes>> => "['10.0.5.0/24:9092']",
         /// How long what a session sent may still take effect once its connection is lost. A session that is
         /// cut waits as long for the store to close its side.
@@ -83,7 +83,7 @@ scalars! {
 
 fn nodes(text: &str) -> Result<Addresses, String> {
     let nodes = Addresses::read(text.strip_prefix("tcp://").unwrap_or(text))
-        .ok_or("this is not HOST:PORT or CIDR:PORT, as kafka-1:9092 or 10.0.5.0/24:9092")?;
+        .ok_or("this is not HOST:PORT or CIDR:PORT, as kafka-1:9092, 10.0.5.0/24:9092 or ftp:50000-50100")?;
     match nodes.hosts {
         Hosts::Ip(_) | Hosts::Name(_) => Ok(nodes),
         Hosts::Network(network) if network.prefix_len() > 0 => Ok(nodes),

@@ -50,8 +50,8 @@ impl Gate {
         if self.destinations().is_empty() {
             return probe(upstream).await;
         }
-        let nodes = self.destinations().iter().map(Addresses::to_string);
-        for url in nodes.filter_map(|node| Url::of_address(&node)) {
+        let nodes = self.destinations().iter().filter(|nodes| nodes.is_one_server());
+        for url in nodes.filter_map(|node| Url::of_address(&node.to_string())) {
             probe(&upstream.at(&url)).await.map_err(|amiss| Amiss {
                 problem: format!("{url}: {}", amiss.problem).into(),
                 advice: "; start this node, or correct upstream.destinations",
@@ -77,7 +77,7 @@ impl Gate {
             |nodes: &Addresses| nodes.is_one_host() && nodes.name().is_none_or(|name| name == "localhost");
         let mut lookups = FuturesUnordered::new();
         for nodes in self.destinations() {
-            if nodes.port != address.port() || is_local(address.ip()) && !is_exact(nodes) {
+            if !nodes.has_port(address.port()) || is_local(address.ip()) && !is_exact(nodes) {
                 continue;
             }
             match nodes.name() {

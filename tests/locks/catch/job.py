@@ -4,12 +4,15 @@ import asyncio
 import concurrent.futures
 import ctypes
 import errno
+import os
+import re
 import select
 import socket
 import sys
 
 WAY, PORT = sys.argv[1], int(sys.argv[2])
 STORE = ("127.0.0.1", PORT)
+KNOWS_PEERS = [int(part) for part in re.findall(r"\d+", os.uname().release)[:2]] >= [5, 19]
 
 
 def write(session):
@@ -60,12 +63,14 @@ def prepared():
 
 def peer_again():
     session = socket.create_connection(STORE)
+    assert session.getpeername() == STORE or not KNOWS_PEERS
     write(socket.create_connection(session.getpeername()))
     write(session)
 
 
 def as_java():
     session = socket.create_connection(("::ffff:127.0.0.1", PORT))
+    assert session.getpeername() == ("::ffff:127.0.0.1", PORT, 0, 0) or not KNOWS_PEERS
     write(socket.create_connection(session.getpeername()[:2]))
     write(session)
 
@@ -122,6 +127,7 @@ def asks_again():
     session.setblocking(False)
     assert session.connect_ex(STORE) == errno.EINPROGRESS
     assert session.connect_ex(STORE) == errno.EALREADY
+    assert ctypes.CDLL(None).getpeername(session.fileno(), ctypes.create_string_buffer(16), ctypes.byref(ctypes.c_int(16))) == -1
     session.setblocking(True)
     session.connect(STORE)
     print("connected", flush=True)

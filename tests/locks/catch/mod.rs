@@ -1,5 +1,6 @@
 //! `hold --catch`: a job keeps its addresses, and each of its connections to them goes through the gate, or fails.
 
+mod ftp;
 mod programs;
 mod protocols;
 mod systemd;
@@ -139,6 +140,23 @@ fn a_name_a_network_and_a_star_catch_the_node() {
         );
         assert_eq!(sessions(&gate), at + 1);
     }
+}
+
+#[test]
+fn a_range_of_ports_catches_the_node_but_no_local_port() {
+    let node = echo();
+    let (gate, _) = gate_for(&[node.port]);
+    let url = format!("tcp://127.0.0.1:{}/cluster", gate.port);
+    let script = format!("job plain {}; port=${{V##*:}}; job plain ${{port%/*}}", node.port);
+    let other = tcp(FIXED).start(node.port);
+    let via = format!("V=tcp://127.0.0.1:{}/cluster", other.port);
+    let plain = hold(1, &format!("127.0.0.1:1-65535={url}"), &script);
+    let mut command = Command::new(program());
+    command
+        .args(["hold", "--via", &via])
+        .args(plain.get_args().skip(1));
+    assert_ends(run(command.env("JOB", include_str!("job.py"))), 0, "");
+    assert_eq!((sessions(&gate), node.came().len() >= 2), (1, true));
 }
 
 #[test]
@@ -285,6 +303,8 @@ fn hold_fails_before_the_job_where_it_cannot_catch() {
         ("*:1=gate:1", "tcp://"),
         ("localhost:1=tcp://gate:1", "lacks the resource"),
         ("*:1=redis://:hunter2@gate", "tcp://"),
+        ("localhost:1-2=redis://gate", "many servers"),
+        ("localhost:2-1=tcp://gate:1/r", "range"),
         ("10.0.0.0/8:1=http://gate", "tcp://"),
     ] {
         assert_ends(run(&mut hold(1, catch, "echo hunter2")), 125, text);
