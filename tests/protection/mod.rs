@@ -25,6 +25,7 @@ mod strict;
 mod verify_http;
 mod verify_lock;
 mod verify_sessions;
+mod web_servers;
 
 use std::process::Command;
 

@@ -10,7 +10,7 @@ const API: &str = "return 404;";
 #[test]
 fn claims_show_the_fence_and_are_enough_only_if_the_user_says_so() {
     let job = Job::new();
-    for status in [400, 404, 405, 406, 501] {
+    for status in [400, 404, 405, 406, 409, 422, 501] {
         let store = Nginx::with(&format!("return {status};"));
         let gate = Setup::default().start(store.port);
         let verified = job.verify(&orders(gate.port));

@@ -54,6 +54,9 @@ pub(crate) struct Listener {
     pub clients: Value,
     #[serde(default)]
     pub s3: Value,
+    /// Only HTTP has them.
+    #[serde(default)]
+    pub safe_methods: Vec<String>,
     rules: Option<Vec<Rule>>,
 }
 
@@ -80,6 +83,7 @@ pub(crate) struct Rule {
     fences: Value,
     #[serde(default)]
     fold_case: bool,
+    safe_methods: Option<Vec<String>>,
     #[serde(skip)]
     pub owner: Owner,
 }
@@ -235,6 +239,17 @@ impl Rule {
     /// The value of a key under `match`.
     pub(crate) fn condition(&self, key: &str) -> Option<&str> {
         self.conditions[key].as_str()
+    }
+
+    /// The methods that only read at its path.
+    pub(crate) fn reads<'r>(&'r self, listener: &'r Listener) -> Vec<&'r str> {
+        let Some(own) = &self.safe_methods else {
+            return listener.safe_methods.iter().map(String::as_str).collect();
+        };
+        let listed = self.conditions["methods"].as_array();
+        let is_not_taken = |method: &&String| listed.is_some_and(|all| all.iter().all(|one| one != *method));
+        let others = listener.safe_methods.iter().filter(is_not_taken);
+        own.iter().chain(others).map(String::as_str).collect()
     }
 
     /// Whether a key under `match` may take this value.

@@ -7,7 +7,6 @@ use hyper::StatusCode;
 
 use super::file::{File, succeeded};
 use crate::base::Reason;
-use crate::base::percent::encoded_path;
 use crate::clients::http::field;
 use crate::clients::{ClientError, Rejection};
 use crate::hold::Token;
@@ -16,6 +15,7 @@ use crate::setup::place::Gate;
 use crate::wire::report::{Fencing, QUESTION_FIELD, REPORT_FIELD};
 
 /// Whether claims may stand in for a PUT that got this status. S3 and WebDAV do take files, so there it is a fault.
+/// But WebDAV has 409 only for a missing folder. A store that gives it in one that exists takes no plain PUT, as Subversion.
 ///
 /// # Errors
 /// The store refuses the login. Some stores check it only for the paths that they know.
@@ -23,18 +23,18 @@ pub(super) async fn may_stand_in(file: &mut File<'_>, status: StatusCode) -> Res
     if file.is_s3 || !UNKNOWN_REQUEST.contains(&status.as_u16()) {
         return Ok(false);
     }
-    let gate = &file.place.gates[0];
-    let folder = encoded_path(&file.place.path) + "/";
+    let (gate, subject) = (&file.place.gates[0], &file.place.subject);
+    let folder = &subject[..=subject.rfind('/').unwrap_or_default()];
+    let mut has_folder = false;
     for method in ["HEAD", "OPTIONS"] {
-        let answer = file.request(gate, None, method, &folder, "").await?;
-        if field(&answer, "dav").is_some() {
-            return Ok(false);
-        }
-        if answer.status() == StatusCode::UNAUTHORIZED {
+        let answer = file.request(gate, None, method, folder, "").await?;
+        has_folder |= method == "HEAD" && answer.status().is_success();
+        file.is_dav |= field(&answer, "dav").is_some();
+        if answer.status() == StatusCode::UNAUTHORIZED && !file.is_dav {
             succeeded(answer)?;
         }
     }
-    Ok(true)
+    Ok(!file.is_dav || status == StatusCode::CONFLICT && has_folder)
 }
 
 /// Each kind of write must pass with this token.
@@ -62,7 +62,8 @@ pub(super) async fn try_late(file: &mut File<'_>, gate: &Gate, token: &Token) ->
 /// confirmed only these.
 async fn fenced_methods(file: &mut File<'_>, gate: &Gate) -> Result<Vec<&'static str>, ClientError> {
     let mut fenced = Vec::new();
-    for method in WRITES {
+    let of_dav = DAV_WRITES.into_iter().filter(|_| file.is_dav);
+    for method in Vec::from_iter(WRITES.into_iter().chain(of_dav)) {
         let answer = file.head(gate, None, (QUESTION_FIELD, method)).await?;
         let report = field(&answer, REPORT_FIELD).and_then(Report::read);
         let report = report.ok_or_else(|| unfit(method, "gets no report from the gate"))?;
@@ -100,5 +101,7 @@ fn unfit(method: &str, why: &str) -> ClientError {
 }
 
 pub(in crate::setup) const WRITES: [&str; 4] = ["PUT", "POST", "PATCH", "DELETE"];
-/// How stores say that they don't know a path, a method or a kind of body.
-pub(super) const UNKNOWN_REQUEST: [u16; 6] = [400, 404, 405, 406, 415, 501];
+/// Subversion commits with MERGE.
+const DAV_WRITES: [&str; 5] = ["MERGE", "MKCOL", "PROPPATCH", "COPY", "MOVE"];
+/// How stores say that they take no such path, method or body.
+pub(super) const UNKNOWN_REQUEST: [u16; 11] = [400, 404, 405, 406, 409, 410, 412, 415, 422, 428, 501];

@@ -6,10 +6,11 @@ use std::io;
 use hyper::Response;
 use memchr::memmem::find;
 
-use super::lock_down::{WebServer, Writers};
+use super::lock_down::{Folder, WebServer, Writers};
 use super::login;
 use crate::base::lock_down::LockDown;
 use crate::clients::http::Login;
+use crate::decide::rules::SAFE_METHODS;
 use crate::setup::draft::{Draft, Position, Yaml, yaml};
 use crate::setup::stores::drafting::{source_for_store, upstream_tls};
 use crate::setup::stores::firewall::Firewall;
@@ -52,9 +53,13 @@ pub(super) async fn add(draft: &mut Draft, folders: &[Location<'_>]) -> io::Resu
                 Some(LockDown::Account) => Writers::of_job(folders.iter().map(user_of))?,
                 Some(LockDown::Network) | None => Writers::All,
             };
+            let reads = match own {
+                Some(listener) => listener.safe_methods.iter().map(String::as_str).collect(),
+                None => SAFE_METHODS.to_vec(),
+            };
             let paths = folders
                 .iter()
-                .map(|folder| format!("/{}/", folder.path).replace("//", "/"));
+                .map(|folder| Folder::new(folder.path.split('/'), reads.iter().copied()));
             server.close(
                 url,
                 &Vec::from_iter(paths),

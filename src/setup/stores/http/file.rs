@@ -15,6 +15,8 @@ use crate::setup::place::{Gate, Place};
 pub(super) struct File<'p> {
     pub place: &'p Place,
     pub is_s3: bool,
+    /// Known only after a PUT has failed.
+    pub is_dav: bool,
     pub login: Login,
     /// In a bucket with versions, each write leaves one.
     pub versions: Vec<String>,
@@ -34,6 +36,7 @@ impl<'p> File<'p> {
         File {
             place,
             is_s3: false,
+            is_dav: false,
             login: Login::Anonymous,
             versions: Vec::new(),
             is_claimed: place.is_exact(),

@@ -1,5 +1,6 @@
 //! The lock-down of a web server: only the gates' addresses may write to the job's folders. With `lock_down: account`,
-//! that holds only for the job's users. Other servers get a firewall.
+//! that holds only for the job's users. Everybody may still read there, with the methods that the gate
+//! counts as reads. Other servers get a firewall.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -27,6 +28,14 @@ pub(super) enum Writers {
     Users(Vec<String>),
 }
 
+/// A folder that only the gates may write to.
+pub(super) struct Folder {
+    /// It has a slash at both ends.
+    path: String,
+    /// The methods that stay open.
+    reads: Vec<String>,
+}
+
 pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &Request) -> io::Result<Step> {
     let server = match listener.lock_down {
         Some(LockDown::Network) => None,
@@ -37,7 +46,9 @@ pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &R
     };
     let folders = folders_of(listener);
     if request.direction == Direction::Open {
-        let (site, folders) = (url.server_name(), folders.join(" and "));
+        let mut paths = Vec::from_iter(folders.iter().map(|folder| &*folder.path));
+        paths.dedup();
+        let (site, folders) = (url.server_name(), paths.join(" and "));
         return Ok(format!(
             "{}: remove the lock-down's lines for {folders} of {site}, and reload.",
             server.name()
@@ -57,21 +68,45 @@ pub(super) async fn of_listener(listener: &Listener, url: &Endpoint, request: &R
     Ok(format!("{step}\nThese lines replace those of an earlier lock-down for this listener.").into())
 }
 
-/// The fixed start of each rule's path, with a slash at both ends. None is inside another.
-fn folders_of(listener: &Listener) -> Vec<String> {
-    let folder = |path: &str| {
-        let fixed = path.split('/').take_while(|segment| !segment.contains('{'));
-        let fixed = fixed.filter(|segment| !segment.is_empty());
-        fixed.fold("/".to_owned(), |folder, segment| folder + segment + "/")
-    };
-    let mut all = Vec::from_iter(
-        listener
-            .fenced()
-            .map(|rule| folder(rule.condition("path").unwrap_or_default())),
-    );
-    all.sort();
-    all.dedup_by(|inner, outer| inner.starts_with(&**outer));
-    all
+/// The fixed start of each rule's path. One inside another is left out, unless it has fewer reads.
+fn folders_of(listener: &Listener) -> Vec<Folder> {
+    let mut all = Vec::from_iter(listener.fenced().map(|rule| {
+        let segments = rule.condition("path").unwrap_or_default().split('/');
+        let fixed = segments.take_while(|segment| !segment.contains('{'));
+        Folder::new(fixed, rule.reads(listener))
+    }));
+    all.sort_by(|one, other| (&one.path, one.reads.len()).cmp(&(&other.path, other.reads.len())));
+    let mut needed: Vec<Folder> = Vec::new();
+    for folder in all {
+        if !needed.iter().any(|outer| outer.closes(&folder)) {
+            needed.push(folder);
+        }
+    }
+    needed
+}
+
+impl Folder {
+    pub fn new<'t>(
+        segments: impl Iterator<Item = &'t str>,
+        reads: impl IntoIterator<Item = &'t str>,
+    ) -> Folder {
+        let segments = segments.filter(|segment| !segment.is_empty());
+        // A method with other signs would need quoting. It stays closed.
+        let is_plain = |method: &&str| {
+            method
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        };
+        Folder {
+            path: segments.fold("/".to_owned(), |path, segment| path + segment + "/"),
+            reads: reads.into_iter().filter(is_plain).map(str::to_owned).collect(),
+        }
+    }
+
+    /// Whether its lines refuse all that those of `other` would.
+    fn closes(&self, other: &Folder) -> bool {
+        other.path.starts_with(&self.path) && self.reads.iter().all(|read| other.reads.contains(read))
+    }
 }
 
 impl Writers {
@@ -127,17 +162,16 @@ impl WebServer {
         }
     }
 
-    /// Each folder has a slash at both ends.
     pub fn close(
         self,
         url: &Endpoint,
-        folders: &[String],
+        folders: &[Folder],
         gates: &[IpNet],
         writers: &Writers,
     ) -> io::Result<String> {
         if folders
             .iter()
-            .any(|folder| folder.contains(['"', '\\', '$', '\n']))
+            .any(|folder| folder.path.contains(['"', '\\', '$', '\n']))
         {
             return Err(io::Error::other(
                 "a rule's path has a quote, a backslash or a dollar sign; write its lock-down by hand",
@@ -154,8 +188,14 @@ impl WebServer {
             ),
         };
         let site = url.server_name();
+        let unreadable = folders
+            .iter()
+            .filter(|folder| !folder.reads.iter().any(|read| read == "GET"));
+        let unreadable = String::from_iter(unreadable.map(|Folder { path, .. }| {
+            format!(" In {path}, that includes GET, because safe_methods counts it as a write.")
+        }));
         Ok(format!(
-            "{}: add this {place} for {site}, also for its other ports, and reload:{lines}\n{}",
+            "{}: add this {place} for {site}, also for its other ports, and reload:{lines}\n{}{unreadable}",
             self.name(),
             writers.in_words()
         ))
@@ -163,7 +203,7 @@ impl WebServer {
 }
 
 /// `limit_except` would turn off checks of the location, such as an `if`. These lines can only refuse.
-fn in_nginx(folders: &[String], gates: &[IpNet], writers: &Writers) -> io::Result<String> {
+fn in_nginx(folders: &[Folder], gates: &[IpNet], writers: &Writers) -> io::Result<String> {
     if gates.iter().any(|gate| gate.prefix_len() < gate.max_prefix_len()) {
         return Err(io::Error::other(
             "the lines for nginx take no network; give --gate single addresses, or write `lock_down: network` in the listener",
@@ -174,16 +214,20 @@ fn in_nginx(folders: &[String], gates: &[IpNet], writers: &Writers) -> io::Resul
     let (variable, user) = writers
         .pattern()
         .map_or(Default::default(), |users| ("$remote_user:", users + ":"));
-    let denial = |folder| {
+    let denial = |Folder { path, reads }: &Folder| {
+        let unless_read = String::from_iter(reads.iter().map(|method| format!("{method} |")));
+        let unless_read = unless_read
+            .strip_suffix('|')
+            .map_or_else(String::new, |reads| format!("(?!{reads})"));
         format!(
             r#"
-    if ($fencegate ~ "^{user}(?!GET |HEAD |OPTIONS |PROPFIND )\S+ (?!{gates})\S+ \Q{folder}\E") {{ return 403; }}"#
+    if ($fencegate ~ "^{user}{unless_read}\S+ (?!{gates})\S+ \Q{path}\E") {{ return 403; }}"#
         )
     };
     let denials = String::from_iter(folders.iter().map(denial));
     // Apache checks the target of a MOVE or COPY by itself. The field is not decoded, and may begin with a host.
-    let of_target = |folder: &String| {
-        let signs = String::from_iter(folder.bytes().map(|byte| match byte {
+    let of_target = |folder: &Folder| {
+        let signs = String::from_iter(folder.path.bytes().map(|byte| match byte {
             b'/' => "/+".into(),
             _ if byte.is_ascii_alphanumeric() => char::from(byte).to_string(),
             _ => format!(r"(?:\x{byte:02X}|(?i:%{byte:02X}))"),
@@ -202,16 +246,23 @@ fn in_nginx(folders: &[String], gates: &[IpNet], writers: &Writers) -> io::Resul
     ))
 }
 
-fn in_apache(folders: &[String], gates: &[IpNet], writers: &Writers) -> String {
+/// `Require method` takes only the methods that a module has registered.
+fn in_apache(folders: &[Folder], gates: &[IpNet], writers: &Writers) -> String {
     let others = writers
         .pattern()
         .map(|users| format!("\n    Require expr \"%{{REMOTE_USER}} !~ /^{users}$/\""));
     let others = others.unwrap_or_default();
     let gates = Vec::from_iter(gates.iter().map(shown)).join(" ");
-    String::from_iter(folders.iter().map(|folder| {
+    String::from_iter(folders.iter().map(|Folder { path, reads }| {
+        let reads = Vec::from_iter(reads.iter().map(|method| format!("'{method}'"))).join(", ");
+        let readers = match reads.is_empty() {
+            true => String::new(),
+            false => format!("\n    Require expr \"%{{REQUEST_METHOD}} in {{{reads}}}\""),
+        };
+        // With the last slash, the section would miss the folder itself, to which Subversion sends its commits.
+        let path = &path[..(path.len() - 1).max(1)];
         format!(
-            "\n    <Location \"{folder}\">\n    AuthMerging And\n    Require method GET OPTIONS PROPFIND\n    \
-             Require ip {gates}{others}\n    </Location>"
+            "\n    <Location \"{path}\">\n    AuthMerging And{readers}\n    Require ip {gates}{others}\n    </Location>"
         )
     }))
 }
