@@ -315,7 +315,7 @@ mod tests {
             ("05.900000Z", 4),
             ("06.100000Z", 2),
         ] {
-            let before = Record::read(lease.clone()).unwrap();
+            let before = Record::read(lease.clone()).unwrap().unwrap();
             renew(&mut lease["spec"], &before, now, 2);
             assert_eq!(lease["spec"]["leaseDurationSeconds"], seconds);
         }

@@ -110,7 +110,9 @@ mod tests {
     fn lease(uid: &str, holder: &str, seconds: i64, renewed: &str) -> Record {
         let metadata = json!({ "name": "a", "uid": uid, "resourceVersion": "5" });
         let spec = json!({ "holderIdentity": holder, "leaseDurationSeconds": seconds, "renewTime": renewed });
-        Record::read(json!({ "metadata": metadata, "spec": spec })).unwrap()
+        Record::read(json!({ "metadata": metadata, "spec": spec }))
+            .unwrap()
+            .unwrap()
     }
 
     /// Each step is a second, the Lease then, and the seconds that are left.

@@ -152,7 +152,9 @@ mod tests {
                 // The electors count nothing, their takes, or their renewals.
                 let count = [0, acquired, version - acquired][round / 6 % 3];
                 let spec = json!({ "holderIdentity": holder, "acquireTime": acquired.to_string(), "renewTime": format!("after {version}"), "leaseTransitions": count });
-                Record::read(json!({ "metadata": metadata, "spec": spec })).ok()
+                Record::read(json!({ "metadata": metadata, "spec": spec }))
+                    .ok()?
+                    .ok()
             };
             terms.begin(1, record(1, uid, holder, acquired));
             let (mut first_term, mut has_ended, mut has_gap, mut had_gap) = (Vec::new(), false, false, false);
