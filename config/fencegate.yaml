@@ -99,9 +99,10 @@ version: 2
 # together.
 #shutdown_timeout: 75s
 
-# The memory for long Redis pipelines, for all connections together. Many libraries send a whole pipeline before they
-# read a reply, and fencegate keeps the commands that it can't send yet. Past this limit, the connection that holds most
-# of this memory gets errors for these commands, and ends. From 1MiB to 1024GiB.
+# The memory for long Redis pipelines, large commands and large transactions, for all connections together. Many
+# libraries send a whole pipeline before they read a reply, and fencegate keeps the commands that it can't send yet.
+# Past this limit, the connection that holds most of this memory gets errors for these commands, and ends. Large
+# commands wait for their turn instead. From 1MiB to 1024GiB.
 #max_pipeline_bytes: 512MiB
 
 # The memory for the HTTP bodies that rules read, for all requests together. A body counts until its request is

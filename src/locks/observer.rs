@@ -15,6 +15,7 @@ pub trait Observer {
     fn batch_max(&self) -> usize;
 
     /// Says before the first call that only this lock matters. It may have a key outside of the calls' `prefix`.
+    #[doc(hidden)]
     fn limit_to(&mut self, _lock: &str) {}
 
     /// Waits for changes of the locks whose names begin with `prefix`, for a few seconds at most.
