@@ -135,9 +135,10 @@ fn a_reload_fails_while_an_old_write_has_not_settled_and_says_that_the_new_file_
 
 #[test]
 fn a_rename_beside_a_busy_holder_and_idle_sessions_succeeds() {
-    let (_server, mut gate) = redis::start_with(redis::setup(redis::RULES));
+    let (server, mut gate) = redis::start_with(redis::setup(redis::RULES));
     let [mut blocked, mut subscriber, mut idle, mut busy] = [(); 4].map(|()| Client::holder(&gate, 33));
     blocked.send("BLPOP orders:1 0");
+    redis::until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
     subscriber.ask("SUBSCRIBE news");
     idle.ask("SET orders:2 x");
     gate.setup.rules = redis::RULES.replace("orders/{id}", "all");
@@ -150,6 +151,8 @@ fn a_rename_beside_a_busy_holder_and_idle_sessions_succeeds() {
             assert_eq!(busy.reply(), "+OK");
         }
     });
+    idle.ask("RPUSH orders:1 x");
+    says(&blocked.reply(), &["orders:1", "x"]);
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Instant;
 use super::client::Profile;
 use crate::base::Idle;
 use crate::decide::rules::redis::{Act, Identity, RedisRules};
-use crate::decide::rules::{Rules, changes_locks};
+use crate::decide::rules::{Renaming, Rules, changes_locks};
 use crate::gate::admission::{self, Applicant};
 use crate::gate::{CurrentGate, GateOnCore, Protocol};
 use crate::marks::keeper::Keeper;
@@ -66,6 +66,11 @@ impl<'a> Env<'a> {
         let latest = self.current_gate.get();
         let (rules, own) = (&*latest.gate.settings.rules, self.rules());
         without_token && rules.is_stricter_than(own) || by_lock && changes_locks(rules, own)
+    }
+
+    /// Whether the latest rules give some resources other names than the session's rules.
+    pub fn is_renamed(&self) -> bool {
+        self.current_gate.get().gate.settings.rules.renaming(self.rules()) == Renaming::Renamed
     }
 
     /// A command of this client, as the rules see it.

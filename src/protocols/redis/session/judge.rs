@@ -26,9 +26,9 @@ use super::used::Used;
 use super::{End, RULES_CHANGED};
 use crate::base::Reason;
 use crate::base::pause::Pause;
+use crate::decide::rules::Scope;
 use crate::decide::rules::redis::{NEEDS_FENCE, Notes};
 use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
-use crate::decide::rules::{Renaming, Rules, Scope};
 use crate::gate::admission::{self, Refusal};
 use crate::marks::keeper::{Flight, Refused};
 use crate::protocols::redis::classify::{Kind, only_shows};
@@ -111,8 +111,9 @@ impl Judge {
         {
             need_place(relay).await?;
         }
-        let is_pop = may_block && is_whole && self.notes.claims.writes_without_token();
-        relay.last.pop = is_pop.then(|| Pop::of(name, words)).flatten();
+        relay.last.pop = (may_block && is_whole)
+            .then(|| self.copy_of_pop(name, words))
+            .flatten();
         let compared = self.carry_out_verdict(relay, name, write, behind).await;
         if let Err(not_sent) = &compared
             && Box::pin(pop_waits_on(relay, not_sent)).await?
@@ -183,7 +184,7 @@ impl Judge {
             Verdict::Compare => {
                 let mut request = Request::of(claims, write);
                 if relay.profile.transaction.is_none() {
-                    let time_left = relay.last.pop.as_ref().and_then(Pop::time_left);
+                    let time_left = relay.last.pop_without_token().and_then(Pop::time_left);
                     request.patience = request.patience.min(time_left.unwrap_or(Duration::MAX));
                     return self.admit(relay, request, behind).await;
                 }
@@ -204,6 +205,10 @@ impl Judge {
         Ok((Flight::unfenced(), resources))
     }
 
+    fn copy_of_pop(&self, name: &str, words: &[&[u8]]) -> Option<Pop> {
+        Pop::of(name, words, !self.notes.claims.writes_without_token())
+    }
+
     /// Carries out the verdict on all commands of a transaction together.
     pub(super) async fn admit_transaction<'a>(
         &mut self,
@@ -214,8 +219,7 @@ impl Judge {
         // A transaction ends under the rules that it began with, and a paused client can keep it open for ever.
         if relay.is_replaced() {
             let (env, latest) = (relay.env, relay.env.current_gate.get());
-            let is_renamed = latest.gate.settings.rules.renaming(env.rules()) == Renaming::Renamed;
-            if queued.write && (is_renamed || !latest.gate.takes_session_of(env.gate, env.peer.ip))
+            if queued.write && (env.is_renamed() || !latest.gate.takes_session_of(env.gate, env.peer.ip))
                 || env.overrules(queued.writes_without_token, queued.writes_by_lock)
             {
                 return Err(ErrorReply::new(Reason::Draining, RULES_CHANGED).into());
@@ -301,7 +305,8 @@ fn ask_for_client_id(relay: &mut Relay<'_>) {
 async fn pop_waits_on(relay: &mut Relay<'_>, not_sent: &NotSent) -> Result<bool, End> {
     let is_temporary = matches!(not_sent, NotSent::Refused(error)
             if matches!(error.refusal.reason, Reason::Draining | Reason::StoreUnavailable | Reason::Overloaded));
-    if !is_temporary || relay.last.pop.is_none() || relay.is_ending || relay.server.is_spare() {
+    if !is_temporary || relay.last.pop_without_token().is_none() || relay.is_ending || relay.server.is_spare()
+    {
         return Ok(false);
     }
     let retries = relay

@@ -2,7 +2,8 @@
 //!
 //! Workers of queues exit after an error, so a blocking pop without a token goes on waiting while a new holder comes.
 //! A raise unblocks the pop like any older write. Once it is proven that the pop has taken nothing, it goes
-//! back among the client's commands with the rest of its timeout, and is judged like a new one.
+//! back among the client's commands with the rest of its timeout, and is judged like a new one. A holder's pop does the
+//! same after a rename, because the reload waits for all writes under the old names.
 
 use std::time::{Duration, Instant};
 
@@ -20,13 +21,23 @@ pub(super) struct LastCommand {
     pub writes_by_lock: bool,
     /// It blocks, and may belong to a module that goes on with it after `CLIENT UNBLOCK`.
     pub blocks_in_module: bool,
-    /// A copy, if it blocks and writes without a token.
+    /// A copy, if it is one of the server's own blocking writes.
     pub pop: Option<Pop>,
     /// The pauses between the tries of a pop that is refused for the moment.
     pub retries: Option<Box<Pause>>,
 }
 
 impl LastCommand {
+    /// The copy of a pop that goes on waiting while a new holder comes.
+    pub(super) fn pop_without_token(&self) -> Option<&Pop> {
+        self.pop.as_ref().filter(|pop| !pop.has_token)
+    }
+
+    /// The copy of a pop that has to move if its resource is renamed.
+    pub(super) fn pop_with_token(&self) -> Option<&Pop> {
+        self.pop.as_ref().filter(|pop| pop.has_token)
+    }
+
     /// Whether this blocking command, with or without a fence, may still write after it was unblocked.
     pub(super) fn writes_in_module(&self, reply: &PendingReply<'_>) -> bool {
         self.blocks_in_module && (reply.is_fenced_write() || self.writes_without_token)
@@ -44,6 +55,8 @@ impl LastCommand {
 /// A copy of one of the server's own blocking writes.
 pub(super) struct Pop {
     words: Vec<Vec<u8>>,
+    /// The gate compares a token for each of its keys.
+    has_token: bool,
     /// Which word is the timeout.
     timeout_at: usize,
     is_in_ms: bool,
@@ -53,7 +66,7 @@ pub(super) struct Pop {
 
 impl Pop {
     /// `None` for other commands, for a malformed timeout, and for a command that is too large to keep.
-    pub(super) fn of(name: &str, words: &[&[u8]]) -> Option<Pop> {
+    pub(super) fn of(name: &str, words: &[&[u8]], has_token: bool) -> Option<Pop> {
         let (timeout_at, is_in_ms) = match name {
             "blpop" | "brpop" | "brpoplpush" | "blmove" | "bzpopmin" | "bzpopmax" => (words.len() - 1, false),
             "blmpop" | "bzmpop" => (1, false),
@@ -65,6 +78,7 @@ impl Pop {
         let size: usize = words.iter().map(|word| word.len() + size_of::<Vec<u8>>()).sum();
         (size <= BYTES_MAX).then(|| Pop {
             words: words.iter().map(|word| word.to_vec()).collect(),
+            has_token,
             timeout_at,
             is_in_ms,
             deadline: Instant::now().checked_add(timeout).filter(|_| !timeout.is_zero()),

@@ -106,7 +106,14 @@ impl<'a> Relay<'a> {
         let flight = &reply.request.flight;
         let cut = (!flight.is_current()).then(|| flight.cut());
         let has_token = self.profile.identity.carries_token();
-        if self.last.pop.is_some() && cut.map_or(!has_token, |cut| reply.may_pass_after(cut)) {
+        let goes_on = match cut {
+            Some(cut) => self.last.pop_without_token().is_some() && reply.may_pass_after(cut),
+            None if self.last.pop_with_token().is_some() => {
+                !self.env.gate.phase.is_closed() && self.env.is_renamed()
+            }
+            None => self.last.pop.is_some() && !has_token,
+        };
+        if goes_on {
             if reply.muted {
                 self.profile.skip_next_reply();
             }

@@ -136,7 +136,15 @@ impl<'a> Relay<'a> {
     /// Whether the last command could write past rules that a reload has brought.
     pub fn is_overruled(&self) -> bool {
         let last = &self.last;
-        self.is_replaced() && self.env.overrules(last.writes_without_token, last.writes_by_lock)
+        self.is_replaced()
+            && (self.env.overrules(last.writes_without_token, last.writes_by_lock)
+                || self.has_movable_pop() && self.env.is_renamed())
+    }
+
+    /// Whether a holder's pop blocks, and the gate can have it judged anew without an error for the client.
+    pub fn has_movable_pop(&self) -> bool {
+        let has_id = matches!(self.server.state.client_id, Some(Some(_)));
+        has_id && self.last.pop_with_token().is_some() && self.pending.is_blocked()
     }
 
     /// After a reload, the commands under way are finished under the earlier rules, and new ones wait for that. A

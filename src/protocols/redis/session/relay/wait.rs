@@ -45,7 +45,8 @@ impl Relay<'_> {
         let idle_until = self.env.idle_deadline().filter(|_| is_resting);
         let is_blocked = self.pending.is_blocked();
         // A reload must not leave a command waiting that could take an element from a newer holder.
-        let may_be_overruled = self.open.is_loose() || is_blocked && self.last.writes_by_lock;
+        let may_be_overruled =
+            self.open.is_loose() || is_blocked && self.last.writes_by_lock || self.has_movable_pop();
         let latest = may_be_overruled.then(|| self.env.current_gate.get());
         if latest.is_some() && self.is_overruled() && (is_blocked || !self.client.takes_replies()) {
             if self.give_way() {
