@@ -52,14 +52,25 @@ fn carry(mut gate: TcpStream, mut server: TcpStream) -> io::Result<()> {
 
 /// The old holder sends 200 such requests. The new holder's write must be the last one.
 fn assert_no_late_write(server: &Server, setup: Setup, request: &[u8]) {
+    assert_new_write_is_last(server, setup, &request.repeat(200));
+}
+
+fn assert_new_write_is_last(server: &Server, setup: Setup, pipeline: &[u8]) {
     let gate = setup.settle_after("200ms").start(lossy_proxy(server.port));
     let (mut old, mut new) = (Client::holder(&gate, 33), Client::holder(&gate, 34));
     assert_eq!(new.ask("SET orders:2 a"), "+OK");
     old.send_all(&["MULTI", "DEL orders:1", "EXEC"]);
     old.replies(3);
-    old.send_bytes(&request.repeat(200));
+    old.send_bytes(pipeline);
     while old.reply() != "END" {}
-    let place = new.ask("RPUSH orders:1 new");
+    let mut place = String::new();
+    while !place.starts_with(':') {
+        place = new.ask("RPUSH orders:1 new");
+        assert!(
+            place.starts_with(':') || place.starts_with("-FENCED draining"),
+            "{place}"
+        );
+    }
     until(|| server.client().ask("LLEN done") == ":1");
     assert_eq!(place, server.client().ask("LLEN orders:1"), "late writes");
 }
@@ -99,6 +110,17 @@ fn no_quick_write_behind_slow_unfenced_commands_follows_the_new_holder() {
     let pair = [unfenced, written(&[b"RPUSH", b"orders:1", b"old"])].concat();
     let setup = setup(RULES).listener("unmatched: { writes: pass }");
     assert_no_late_write(&Server::with(&[MAY_NOT_KILL]), setup, &pair);
+}
+
+/// The check for proof needs several answers, and each comes only after a script.
+#[test]
+fn no_script_follows_the_new_holder_if_the_server_is_too_busy_to_finish_the_check() {
+    let lasting = b"local function now() local t = redis.call('TIME') return t[1] + t[2] / 1e6 end \
+        local stop = now() + 2.5 for i = 1, 2e7 do if now() > stop then break end end \
+        return redis.call('RPUSH', KEYS[1], 'old')";
+    let lasting = written(&[b"EVAL", lasting, b"1", b"orders:1", &[b'a'; 16_500]]);
+    let pipeline = [script(b"orders:1", 1), lasting.repeat(7)].concat();
+    assert_new_write_is_last(&Server::start(), setup(RULES), &pipeline);
 }
 
 #[test]

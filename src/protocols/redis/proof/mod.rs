@@ -11,6 +11,8 @@ pub(super) mod parts;
 mod survey;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -69,20 +71,21 @@ pub(super) async fn prove(
         };
         let addresses: Vec<_> = sessions.iter().map(|session| session.address).collect();
         let ask = |visit: Visit| {
-            let own = visit.places.iter().map(|at| sessions[*at].clone()).collect();
+            let own = visit.places.iter().map(|at| &sessions[*at]).collect();
             let is_former = is_former || visit.is_former;
             findings_at(Visit { is_former, ..visit }, &logins, &cover, own)
         };
         let found = lookout.look(&addresses, ask).await;
         for (sought, finding) in sessions.iter().zip(found) {
-            findings[sought.place] = finding;
+            // A server that answers too slowly for a whole check may be busy with this session's pipeline.
+            let is_busy = finding.is_unseen() && sought.is_being_checked.load(Relaxed);
+            findings[sought.place] = if is_busy { Finding::Alive } else { finding };
         }
     }
     findings
 }
 
 /// A session to look for.
-#[derive(Clone)]
 struct Sought {
     /// Its place among the cases.
     place: usize,
@@ -90,16 +93,27 @@ struct Sought {
     address: Option<RecordedAddress>,
     /// See [`Case::is_expected_at`].
     is_expected: bool,
+    /// Its server has named the session's run, and the check has not ended.
+    is_being_checked: AtomicBool,
 }
 
-async fn findings_at(visit: Visit, logins: &[Login], cover: &Cover, sessions: Vec<Sought>) -> Vec<Finding> {
+async fn findings_at(visit: Visit, logins: &[Login], cover: &Cover, sessions: Vec<&Sought>) -> Vec<Finding> {
     let for_all = |finding| vec![finding; sessions.len()];
     let ids: Vec<_> = sessions.iter().map(|sought| sought.id.clone()).collect();
-    let if_busy = |sought: &Sought| match sought.is_expected {
+    let if_busy = |sought: &&Sought| match sought.is_expected {
         true => Finding::Alive,
         false => unprovable("it is busy with a script"),
     };
-    match check_with_any_login(&visit.server, logins, cover, &ids).await {
+    let note_run = |run_id: &str| {
+        for sought in sessions.iter().filter(|sought| sought.id.run_id == run_id) {
+            sought.is_being_checked.store(!visit.is_former, Relaxed);
+        }
+    };
+    let checked = check_with_any_login(&visit.server, logins, cover, &ids, note_run).await;
+    for sought in &sessions {
+        sought.is_being_checked.store(false, Relaxed);
+    }
+    match checked {
         Ok(found) => found,
         // The script may be the old session's, and the server doesn't say.
         Err(CheckError::Busy) if !visit.is_former => sessions.iter().map(if_busy).collect(),
@@ -156,6 +170,7 @@ fn by_server(
                 is_of_this_name,
             }),
             is_expected: case.is_expected_at(&url),
+            is_being_checked: AtomicBool::new(false),
             id,
         };
         match servers.iter_mut().find(|(known, _)| *known == server) {
@@ -242,9 +257,10 @@ async fn check_with_any_login(
     logins: &[Login],
     cover: &Cover,
     sessions: &[SessionId],
+    note_run: impl Fn(&str),
 ) -> Result<Vec<Finding>, CheckError> {
     for login in logins {
-        match check(server, login, cover, sessions).await {
+        match check(server, login, cover, sessions, &note_run).await {
             Err(CheckError::Rights) => {}
             checked => return checked,
         }
@@ -258,6 +274,7 @@ async fn check(
     login: &Login,
     cover: &Cover,
     sessions: &[SessionId],
+    note_run: impl Fn(&str),
 ) -> Result<Vec<Finding>, CheckError> {
     let mut link = connect(server).await?;
     if let Some(user) = login {
@@ -265,6 +282,7 @@ async fn check(
     }
     let info = link.ask(INFO).await?;
     let run_id = run_id(&info).ok_or_else(|| CheckError::of("INFO", &info))?;
+    note_run(&run_id);
     let mut parts = Vec::from_iter(other_product(&info));
     // Each of its proxies counts its own clients, so a kill could hit another one.
     if let Some(why) = cover.gap(&parts).filter(|_| parts == [ENTERPRISE]) {
