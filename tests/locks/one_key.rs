@@ -137,7 +137,8 @@ fn write(gate: &Gate, token: i64) -> Reply {
 
 #[track_caller]
 fn wait_for_mark(gate: &Gate, mark: i64) {
-    wait_until("the watch", || fences(gate)[0]["highest"] == mark.to_string());
+    let mark = mark.to_string();
+    wait_until("the watch", || fences(gate)[0]["highest"] == mark);
 }
 
 #[track_caller]
