@@ -21,8 +21,15 @@ pub(in crate::protocols::redis) struct Survey {
     /// Sessions that need a new result share one attempt.
     asking: tokio::sync::Mutex<()>,
     rights: Mutex<Option<Rights>>,
-    /// The run at which the gate's own user was last seen to have the right to end sessions, and when.
-    kill_right: Mutex<Option<(String, Instant)>>,
+    kill_right: Mutex<Option<KillRight>>,
+}
+
+/// Whether the gate's own user may end sessions at one run of the server.
+#[derive(Debug)]
+struct KillRight {
+    run: String,
+    is_granted: bool,
+    asked_at: Instant,
 }
 
 /// Whether the clients' users may ask who their connections are.
@@ -50,7 +57,7 @@ pub(in crate::protocols::redis) enum Surveyed {
 }
 
 const VALID_FOR: Duration = Duration::from_secs(10);
-/// It is longer, because the question takes a round trip of its own.
+/// It is longer, because the question takes a round trip of its own, and a server counts each refusal in its `ACL LOG`.
 const KILL_RIGHT_VALID_FOR: Duration = Duration::from_secs(300);
 
 impl Surveyed {
@@ -127,12 +134,20 @@ impl Survey {
         let Some(run) = run_id(info).filter(|_| other_product(info).as_deref() != Some(ENTERPRISE)) else {
             return false;
         };
-        let is_valid = |(known, at): &(String, Instant)| *known == run && at.elapsed() < KILL_RIGHT_VALID_FOR;
-        if self.kill_right.lock().as_ref().is_some_and(is_valid) {
-            return true;
+        if let Some(known) = &*self.kill_right.lock()
+            && known.run == run
+            && known.asked_at.elapsed() < KILL_RIGHT_VALID_FOR
+        {
+            return known.is_granted;
         }
-        let may_kill = control.may_run(KILL_NOBODY).await.unwrap_or(false);
-        *self.kill_right.lock() = may_kill.then(|| (run, Instant::now()));
-        may_kill
+        let Ok(is_granted) = control.may_run(KILL_NOBODY).await else {
+            return false;
+        };
+        *self.kill_right.lock() = Some(KillRight {
+            run,
+            is_granted,
+            asked_at: Instant::now(),
+        });
+        is_granted
     }
 }
