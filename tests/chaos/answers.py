@@ -1,9 +1,19 @@
-"""Compares the exit codes of `hold`, and what reloads and restarts promise, with the stores' own account."""
+"""Compares the exit codes of `hold`, and what reloads, restarts and resets promise, with the stores' own account."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
 from checker import Finding, Kind
-from records import Calm, Error, Handover, Job, Order, Request
+from records import (
+    Batch,
+    Calm,
+    Error,
+    Handover,
+    Job,
+    Order,
+    Outcome,
+    Request,
+    ResetRace,
+)
 
 
 def false_successes(jobs: Iterable[Job], orders: Mapping[str, Order]) -> Iterator[Finding]:
@@ -33,6 +43,26 @@ def late_after_changes(handovers: Iterable[Handover], orders: Mapping[str, Order
             earlier = [new for new in handover.new if new.id in places and places[new.id] < places.get(old.id, 0)]
             if earlier:
                 yield Finding(Kind.LATE_AFTER_CHANGE, f"{handover.story}: {old} took effect after {earlier[0]}")
+
+
+def late_in_batches(batches: Iterable[Batch]) -> Iterator[Finding]:
+    for batch in batches:
+        if (late := batch.stored - batch.seen) > 0:
+            kind = Kind.LATE if late > batch.excused else Kind.SLOW_STORE
+            yield Finding(kind, f"{batch.story}: {late} of {batch.sent} old writes took effect after the new holder's read")
+        if batch.stored > batch.sent - batch.refused:
+            yield Finding(Kind.REFUSED, f"{batch.story}: of {batch.sent}, {batch.refused} were refused and {batch.stored} stored")
+
+
+def undone_resets(races: Iterable[ResetRace]) -> Iterator[Finding]:
+    """A reset rightly lets in the tokens from its own on, also if the mark was higher."""
+    for race in races:
+        token = [reset.token for reset in race.resets if reset.is_acknowledged][-1]
+        if any(mark != token for mark in race.marks):
+            yield Finding(Kind.RESET_UNDONE, f"{race.story}: the gates show {race.marks} after a reset to {token}")
+        for own, outcome in race.outcomes.items():
+            if outcome is (Outcome.DONE if own < token else Outcome.STALE):
+                yield Finding(Kind.RESET_UNDONE, f"{race.story}: token {own} was {outcome.value} after a reset to {token}")
 
 
 def untested(counts: Mapping[str, Mapping[str, int]], at_each_store: bool) -> Iterator[Finding]:

@@ -33,6 +33,7 @@ class Kind(Enum):
     FALSE_SUCCESS = "hold has exited with 0, but a write is missing"
     FAILED_JOB = "job in a calm period has failed, or kept its lock"
     LATE_AFTER_CHANGE = "late write after a change of the configuration"
+    RESET_UNDONE = "the last reset that reported success doesn't stand"
     TWICE = "write took effect twice"
     FOREIGN = "write that nobody sent"
     SHUT_OUT = "newest holder refused as stale"

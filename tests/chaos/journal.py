@@ -10,7 +10,17 @@ from dataclasses import dataclass, field
 
 from network import Host
 from process import Failure
-from records import Error, Handover, Job, Outcome, Pipeline, Request, Reset
+from records import (
+    Batch,
+    Error,
+    Handover,
+    Job,
+    Outcome,
+    Pipeline,
+    Request,
+    Reset,
+    ResetRace,
+)
 from stores.store import Client, Refusal, Resources, Store, StoreError
 
 
@@ -56,6 +66,8 @@ class Journal:
         self.forgotten: dict[Process, int] = {}
         self.jobs: list[Job] = []
         self.handovers: list[Handover] = []
+        self.batches: list[Batch] = []
+        self.reset_races: list[ResetRace] = []
         self.pipelines: list[Pipeline] = []
         # The episodes that have run to their end, by their kind and their store.
         self.episodes: Counter[tuple[str, str]] = Counter()

@@ -149,6 +149,32 @@ class Reset:
         return self.target == family_of(self.target)
 
 
+@dataclass(frozen=True)
+class ResetRace:
+    """Resets of one mark at several gates, one after the other. No holder came between them and the look at the marks."""
+
+    story: str
+    resets: list[Reset]
+    # What each gate shows afterwards.
+    marks: list[int]
+    # Of a write with each of these tokens after that, the lowest first.
+    outcomes: dict[int, Outcome]
+
+
+@dataclass(frozen=True)
+class Batch:
+    """Writes that an old holder has sent at once, and how many of them have taken effect."""
+
+    story: str
+    sent: int
+    # By the new holder's first answered read, and in the end.
+    seen: int
+    stored: int
+    refused: int = 0
+    # So many late writes can be those of a store that has needed longer than `settle_after` for one statement.
+    excused: int = 0
+
+
 def family_of(resource: str) -> str:
     """The name up to its slash. The resources of a family share a floor. Others are never forgotten, and give ""."""
     return resource[: resource.find("/") + 1]

@@ -50,6 +50,8 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
     old = sum(start.program == world.old for start in starts)
     versions = Counter(start.version for start in starts if start.program != world.old)
     forgets = any(store.families for store in world.stores)
+    given_up = sum(not race.resets[0].is_acknowledged for race in journal.reset_races)
+    has_races = bool(episodes.RESET_TWICE.stores_among(world.stores))
     # With one active gate, the old one may stand by all the time, and most resets go to standbys.
     all_serve = world.active == "all"
     return [
@@ -60,6 +62,7 @@ def coverage(world: World, journal: Journal) -> list[tuple[str, int, bool]]:
         ("resets of a mark", resets[False], forgets),
         ("resets of a floor", resets[True], all_serve and any(store.lowered for store in world.stores)),
         ("resets that were not acknowledged", len(journal.resets) - resets.total(), False),
+        ("resets that were given up before another gate's", given_up, has_races),
         ("reloads of the three gates with a changed file", world.faults[CHANGED], True),
         ("logins of gates at etcd", sum(member.logins() for member in world.etcd.members), world.etcd.has_logins),
         (f"acknowledged writes through a gate of {OLD_VERSION}", old, all_serve and bool(world.old)),
@@ -105,7 +108,8 @@ def note(journal: Journal, orders: dict[str, Order], findings: list[Finding]) ->
             print(f"{job.began:.3f} {job.ended:.3f} {job}", file=file)
             print(*(f"{write} {write.detail}" for write in job.writes), job.printed, sep="\n", file=file)
     (LOGS / "pipelines.log").write_text("".join(f"{pipeline}\n" for pipeline in journal.pipelines))
-    (LOGS / "resets.log").write_text("".join(f"{reset}\n" for reset in journal.resets))
+    (LOGS / "batches.log").write_text("".join(f"{batch}\n" for batch in journal.batches))
+    (LOGS / "resets.log").write_text("".join(f"{reset}\n" for reset in (*journal.resets, *journal.reset_races)))
     (LOGS / "findings.log").write_text("".join(f"{finding.kind.value}: {finding.text}\n" for finding in findings))
 
 

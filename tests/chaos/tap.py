@@ -25,6 +25,8 @@ class Fate(Enum):
     DELAYED = auto()
     # The session ends at the server without the write, and the client is not told.
     DROPPED = auto()
+    # The server gets it and what follows, but no answer comes back, and the server never learns of the session's end.
+    CUT_OFF = auto()
 
 
 @dataclass
@@ -97,6 +99,10 @@ class _Link:
     def _is_silent(self) -> bool:
         return self.to_client.is_closing() or (self.catch is not None and self.catch.fate is not Fate.DELAYED)
 
+    @property
+    def _is_cut_off(self) -> bool:
+        return self.catch is not None and self.catch.fate is Fate.CUT_OFF
+
     async def run(self) -> None:
         try:
             from_server, to_server = await asyncio.open_connection(*self._tap.target)
@@ -121,12 +127,14 @@ class _Link:
                         await catch.released.wait()
                 if not to_server.is_closing():
                     to_server.write(data)
-                if catch:
+                if catch and not self._is_cut_off:
                     # A server may drop the request of a client that has left.
                     await catch.answered.wait()
-            to_server.write_eof()
+            if not self._is_cut_off:
+                to_server.write_eof()
         except OSError:
-            reset(to_server)
+            if not self._is_cut_off:
+                reset(to_server)
 
     def _try_to_catch(self, sent: bytes) -> Catch | None:
         catch = self._tap.catch

@@ -3,9 +3,17 @@
 import unittest
 from dataclasses import replace
 
-from answers import failed_jobs, false_successes, late_after_changes, untested
+from answers import (
+    failed_jobs,
+    false_successes,
+    late_after_changes,
+    late_in_batches,
+    undone_resets,
+    untested,
+)
 from checker import Kind, Marks, check
 from records import (
+    Batch,
     Calm,
     Effect,
     Error,
@@ -16,6 +24,8 @@ from records import (
     Order,
     Outcome,
     Request,
+    Reset,
+    ResetRace,
     Work,
 )
 from stores.sql import error
@@ -130,6 +140,39 @@ class Coverage(unittest.TestCase):
         counts = {"all": {"a": 1, "b": 1}, "some": {"a": 1, "b": 0}, "none": {"a": 0, "b": 0}}
         self.assertEqual([own.text for own in untested(counts, at_each_store=False)], ["none, at a, b"])
         self.assertEqual([own.text for own in untested(counts, at_each_store=True)], ["some, at b", "none, at a, b"])
+
+
+class Batches(unittest.TestCase):
+    def kinds(self, seen: int, stored: int, **more: int) -> list[Kind]:
+        return [finding.kind for finding in late_in_batches([Batch("story", 10, seen, stored, **more)])]
+
+    def test_nothing_may_follow_the_new_holders_read(self) -> None:
+        self.assertEqual(self.kinds(3, 3), [])
+        self.assertEqual(self.kinds(3, 4), [Kind.LATE])
+
+    def test_a_slow_store_excuses_only_one_statement(self) -> None:
+        self.assertEqual(self.kinds(3, 4, excused=1), [Kind.SLOW_STORE])
+        self.assertEqual(self.kinds(3, 5, excused=1), [Kind.LATE])
+
+    def test_a_refused_write_must_not_be_stored(self) -> None:
+        self.assertEqual(self.kinds(3, 3, refused=7), [])
+        self.assertEqual(self.kinds(3, 3, refused=8), [Kind.REFUSED])
+
+
+class Resets(unittest.TestCase):
+    def kinds(self, marks: list[int], outcomes: dict[int, Outcome]) -> list[Kind]:
+        resets = [Reset("data", 1, 0), Reset("data", 20, 1, 2, is_acknowledged=True)]
+        return [finding.kind for finding in undone_resets([ResetRace("story", resets, marks, outcomes)])]
+
+    def test_each_gate_must_show_the_last_success(self) -> None:
+        self.assertEqual(self.kinds([20, 20], {}), [])
+        self.assertEqual(self.kinds([20, 1], {}), [Kind.RESET_UNDONE])
+
+    def test_it_lets_in_its_own_token_and_no_lower_one(self) -> None:
+        self.assertEqual(self.kinds([20], {19: Outcome.STALE, 20: Outcome.DONE}), [])
+        self.assertEqual(self.kinds([20], {19: Outcome.UNKNOWN, 20: Outcome.REFUSED}), [])
+        self.assertEqual(self.kinds([20], {19: Outcome.DONE}), [Kind.RESET_UNDONE])
+        self.assertEqual(self.kinds([20], {20: Outcome.STALE}), [Kind.RESET_UNDONE])
 
 
 if __name__ == "__main__":

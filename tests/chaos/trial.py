@@ -119,6 +119,8 @@ class Trial:
             *answers.false_successes(self.journal.jobs, orders),
             *(finding for calm in self.calms for finding in answers.failed_jobs(calm, RECOVERY_BOUND)),
             *answers.late_after_changes(self.journal.handovers, orders),
+            *answers.late_in_batches(self.journal.batches),
+            *answers.undone_resets(self.journal.reset_races),
         ]
 
     def _marks(self) -> Marks:

@@ -20,7 +20,7 @@ from schedule import shuffled
 from stores.store import Store
 from world import World
 
-from episodes import changes, outages
+from episodes import batches, changes, outages, resets
 from episodes.stage import Stage
 
 
@@ -31,12 +31,17 @@ class Episode:
     # Where each run plays it, if the run has that store.
     first_store: str
     needs_proof: bool = False
+    # If it can't be played at all stores, the others at which it can.
+    only_also_at: tuple[str, ...] | None = None
 
     def stores_among(self, stores: list[Store]) -> list[Store]:
         able = [store for store in stores if store.gives_proof or not self.needs_proof]
+        if self.only_also_at is not None:
+            able = [store for store in able if store.name in (self.first_store, *self.only_also_at)]
         return sorted(able, key=lambda store: store.name != self.first_store)
 
 
+RESET_TWICE = Episode("reset given up, and another ordered", resets.reset_twice, "http", only_also_at=("redis",))
 KINDS = [
     Episode("lost answer without a lock", partial(outages.lose_answer, Work.UNLOCKED), "postgres"),
     Episode("lost answer under mode: observe", partial(outages.lose_answer, Work.OBSERVED), "mysql"),
@@ -48,6 +53,9 @@ KINDS = [
     Episode("resource renamed", changes.rename, "tcp"),
     Episode("resources merged", changes.merge, "redis"),
     Episode("listener removed and brought back", changes.bring_listener_back, "http"),
+    Episode("Redis paused under an old holder's work", batches.pause_redis, "redis", only_also_at=()),
+    Episode("slow batch cut off", batches.cut_slow_batch, "mysql", only_also_at=("postgres",)),
+    RESET_TWICE,
 ]
 
 

@@ -29,6 +29,8 @@ class Config:
     proof: bool = True
     has_user: bool = True
     host: str = "127.0.0.1"
+    # In place of the one that finds only the data of this work.
+    match: Json | None = None
 
 
 class Gate(Daemon):
@@ -61,6 +63,18 @@ class Gate(Daemon):
         url = "http://{}:{}/{}".format(*self._admin, admin.RELOAD)
         await call(["curl", "-qfsS", "-m", str(PATIENCE), *admin.POST, "{}", url])
 
+    async def reset(self, token: int, timeout: float) -> None:
+        """Returns only if `fences reset` has reported success for the first listener's resource."""
+        await self._fences("reset", str(token), "--reason", "chaos", "--yes", "--timeout", f"{timeout}s")
+
+    async def mark(self) -> int:
+        """Of the first listener's resource."""
+        return int(json.loads(await self._fences("show", "--json"))["fences"][0]["mark"])
+
+    async def _fences(self, command: str, *words: str) -> str:
+        address = "http://{}:{}".format(*self._admin)
+        return await call([self.command[0], "fences", command, "--admin", address, str(self.config.first), *words])
+
     async def _is_ready(self) -> bool:
         with suppress(OSError):
             reader, writer = await asyncio.open_connection(*self._admin)
@@ -87,10 +101,11 @@ class Gate(Daemon):
         store, config = self._store, self.config
         upstream = {"url": f"{store.scheme}://{config.host}:{self._store_port}", "settle_after": config.settle_after}
         upstream |= store.response_timeout(config.response_timeout) | (store.gate_user if config.has_user else {})
+        rule = store.rule_for(config.work, config.scope) | {"resource": resource}
         return {
             "name": name,
             "protocol": store.name,
             "bind": f"127.0.0.1:{port}",
             "upstream": upstream | ({"proof": config.proof} if store.gives_proof else {}),
-            "rules": [store.rule_for(config.work, config.scope) | {"resource": resource}],
+            "rules": [rule | ({"match": config.match} if config.match else {})],
         }

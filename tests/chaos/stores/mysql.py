@@ -100,6 +100,9 @@ class Mysql(SqlStore):
     database = "chaos"
     no_idle_limit = "SET idle_write_transaction_timeout = 0"
     count_blocked = "SELECT count(*) FROM information_schema.processlist WHERE info LIKE 'INSERT%latch%'"
+    batch_table = "CREATE TABLE {table} (value text, slept int) ENGINE = MyISAM"
+    slow_insert = "INSERT INTO {table} VALUES ('{value}', sleep({seconds}))"
+    writes_before_commit = True
 
     async def start_server(self) -> None:
         await call(
@@ -107,7 +110,8 @@ class Mysql(SqlStore):
         )
         users = ", ".join([ADMIN, *self.users()])
         first = FOLDER / "first.sql"
-        first.write_text(f"CREATE DATABASE chaos;\nCREATE USER {users};\nGRANT ALL ON *.* TO {users};\n")
+        grants = f"GRANT ALL ON *.* TO {users};\nGRANT SELECT ON chaos.* TO {self.guest};\n"
+        first.write_text(f"CREATE DATABASE chaos;\nCREATE USER {users}, {self.guest};\n{grants}")
         await self.serve(*NOT_AS_ROOT, "mariadbd", *OPTIONS, *SERVER_OPTIONS, f"--init-file={first}")
         await insist(self.ping)
         # Each start runs this file.

@@ -56,8 +56,12 @@ class PostgresClient(SqlClient):
         await self.query(f"DO $$ BEGIN {wait}; {insert}; END $$")
 
     async def query(self, text: str) -> list[list[str]]:
-        self.send(struct.pack("!cI", b"Q", len(text) + 5) + text.encode() + b"\0")
+        self.send(self.encode(text))
         return await self._rows()
+
+    @staticmethod
+    def encode(text: str) -> bytes:
+        return struct.pack("!cI", b"Q", len(text) + 5) + text.encode() + b"\0"
 
     async def _rows(self) -> list[list[str]]:
         rows: list[list[str]] = []
@@ -86,6 +90,8 @@ class Postgres(SqlStore):
     database = "postgres"
     no_idle_limit = "SET idle_in_transaction_session_timeout = 0"
     count_blocked = f"SELECT count(*) FROM {BLOCKED}"
+    batch_table = "CREATE TABLE {table} (value text); GRANT SELECT ON {table} TO PUBLIC"
+    slow_insert = "INSERT INTO {table} SELECT '{value}' FROM pg_sleep({seconds})"
     stop_signal = SIGINT
 
     async def start_server(self) -> None:
@@ -95,6 +101,7 @@ class Postgres(SqlStore):
         await self.serve(*server.command())
         await insist(self.ping)
         await self.administer(SCHEMA, *LATCH, self.counters(), *(f"CREATE USER {user} SUPERUSER" for user in self.users()))
+        await self.administer(f"CREATE USER {self.guest}")
 
     async def add(self, resource: str) -> None:
         user = resource.removeprefix(self.families[0])

@@ -81,6 +81,10 @@ class SqlClient(Client):
     def present(self) -> str:
         """The statement that gives a transaction its token."""
 
+    @staticmethod
+    @abstractmethod
+    def encode(text: str) -> bytes: ...
+
     @abstractmethod
     async def query(self, text: str) -> list[list[str]]: ...
 
@@ -96,10 +100,17 @@ class SqlStore(Store):
     # What lets a transaction rest without a limit, and what counts the statements that wait for the latch.
     no_idle_limit: str
     count_blocked: str
+    # What makes `{table}` for a batch, and what adds `{value}` to it in `{seconds}`.
+    batch_table: str
+    slow_insert: str
+    # Whether that table takes the writes of a transaction at once.
+    writes_before_commit = False
 
     def __init__(self, host: Host) -> None:
         super().__init__(host)
         self.slow = (f"{self.name}_slow",)
+        # This user can neither see nor end the sessions of others.
+        self.guest = f"{self.data[Work.HANDOVER]}_guest"
 
     def users(self) -> list[str]:
         claims = (*self.claims, self.slow, *((data,) for data in self.data.values()))
