@@ -18,3 +18,4 @@ mod redis;
 mod skips;
 mod stores;
 mod tcp;
+mod versions;

@@ -8,6 +8,7 @@ pub(crate) mod mysql;
 pub(crate) mod postgres;
 pub(crate) mod redis;
 pub(crate) mod tls;
+pub(crate) mod versions;
 pub(crate) mod warnings;
 mod xml;
 

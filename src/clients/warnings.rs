@@ -2,9 +2,14 @@
 //! and the gate logs them.
 
 use std::collections::BTreeSet;
+use std::fmt::Display;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use parking_lot::Mutex;
+
+use crate::clients::versions::ServerVersion;
+use crate::net::Stream;
 
 static SHOW: OnceLock<fn(&str)> = OnceLock::new();
 static SHOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -26,5 +31,38 @@ pub(crate) fn warn(text: &str) {
     }
 }
 
+/// Warns once for each server that is older than the supported versions.
+pub(crate) fn warn_if_old(version: Option<ServerVersion>, address: impl Display) {
+    if let Some(version) = version.filter(ServerVersion::is_too_old) {
+        warn(&version.warning(address));
+    }
+}
+
+/// The same for the server at the other end of `stream`, because a store's URL can stand for several.
+pub(crate) fn warn_if_peer_is_old(version: Option<ServerVersion>, stream: &Stream) {
+    if version.as_ref().is_some_and(ServerVersion::is_too_old) {
+        match stream.peer_address() {
+            Some(address) => warn_if_old(version, address),
+            None => warn_if_old(version, "a Unix socket"),
+        }
+    }
+}
+
+/// For a server whose usual answers don't tell its version. Nothing waits for the question, and it is never repeated.
+pub(crate) fn ask_version_once<F>(address: &str, ask: impl FnOnce() -> F)
+where
+    F: Future<Output = Option<ServerVersion>> + Send + 'static,
+{
+    static ASKED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let mut asked = ASKED.lock();
+    if asked.len() >= SHOWN_MAX || asked.contains(address) {
+        return;
+    }
+    asked.insert(address.to_owned());
+    let (asking, address) = (tokio::time::timeout(ASKING_MAX, ask()), address.to_owned());
+    tokio::spawn(async move { warn_if_old(asking.await.ok().flatten(), address) });
+}
+
+const ASKING_MAX: Duration = Duration::from_secs(10);
 /// The texts may come from a server, so their number needs a limit.
 const SHOWN_MAX: usize = 100;

@@ -130,6 +130,9 @@ impl Agent {
         client.ready().await?;
         let answer = client.ask(request, ANSWER_BYTES_MAX).await?;
         self.idle.replace(Some(client));
+        if self.token.is_none() && self.tls.is_none() {
+            super::version::check(&self.host, &answer);
+        }
         Ok(answer)
     }
 

@@ -14,6 +14,7 @@ mod agents;
 mod entry;
 mod observer;
 mod url_error;
+mod version;
 
 use std::time::Duration;
 

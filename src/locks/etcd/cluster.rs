@@ -229,7 +229,8 @@ impl Cluster {
             let (connection, slot) = (self.connection(endpoint, member).await?, &member.connection);
             let answer = member.login.ask(&connection.client, &question).await;
             if answer.is_ok() && !self.is_checked.replace(true) {
-                tokio::spawn(timeout(CHECK_MAX, risks::check(connection.client.clone())));
+                let checking = risks::check(connection.client.clone(), endpoint.to_owned());
+                tokio::spawn(timeout(CHECK_MAX, checking));
             }
             if answer.as_ref().err().is_none_or(|error| etcd_says(error, "")) {
                 self.last_connection.set(connection.number);

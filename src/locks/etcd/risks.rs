@@ -2,11 +2,13 @@
 
 use etcd_client::Client;
 
-use super::super::warnings::warn;
+use super::super::warnings::{warn, warn_if_old};
+use crate::clients::versions::ServerVersion;
 
 /// Asks one member. Some versions tell their status only to `root`.
-pub(super) async fn check(mut client: Client) {
+pub(super) async fn check(mut client: Client, endpoint: String) {
     if let Ok(status) = client.status().await {
+        warn_if_old(ServerVersion::of_etcd(status.version()), endpoint);
         risks(status.version(), status.errors()).for_each(warn);
     }
 }

@@ -32,6 +32,7 @@ pub(super) struct Api {
     pace: Duration,
     /// For each [`Verb`].
     rights: [Cell<Permission>; 5],
+    has_answered: Cell<bool>,
 }
 
 /// Why there is no list, or no next event.
@@ -111,6 +112,7 @@ impl Api {
             connection: Mutex::new(Connection::new(source, namespace)),
             pace,
             rights: Default::default(),
+            has_answered: Cell::new(false),
         })
     }
 
@@ -237,6 +239,9 @@ impl Api {
             }
             Ok(answer) => {
                 self.rights[verb as usize].set(NOT_REFUSED);
+                if !self.has_answered.replace(true) {
+                    super::version::check(&mut *self.connection.lock().await).await;
+                }
                 if answer.status.is_server_error() {
                     // Behind a load balancer, a new connection may reach another server.
                     self.connection.lock().await.reset();

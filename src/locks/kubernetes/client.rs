@@ -45,7 +45,7 @@ impl Client {
         self.idle.lock().push((connection, Instant::now()));
     }
 
-    async fn connect(&self) -> io::Result<Stream> {
+    pub(super) async fn connect(&self) -> io::Result<Stream> {
         let host = self.server.host().unwrap_or_default().trim_matches(['[', ']']);
         let usual_port = if self.tls.is_some() { 443 } else { 80 };
         let socket = dial((host, self.server.port_u16().unwrap_or(usual_port))).await?;

@@ -13,6 +13,7 @@ mod plugin;
 mod record;
 mod term;
 mod url_error;
+mod version;
 mod waiting;
 mod yaml;
 

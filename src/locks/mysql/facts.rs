@@ -130,7 +130,7 @@ pub(super) const VARIABLES: &str = "SHOW VARIABLES WHERE Variable_name IN ('host
     'server_id', 'server_uuid', 'server_uid', 'read_only', 'innodb_read_only', 'wait_timeout', 'timestamp', \
     'character_set_client', 'character_set_connection', 'collation_connection', 'wsrep_on', \
     'group_replication_group_name', 'group_replication_single_primary_mode', 'innodb_flush_log_at_trx_commit', \
-    'tcp_keepalive_time', 'tcp_keepalive_interval', 'tcp_keepalive_probes')";
+    'tcp_keepalive_time', 'tcp_keepalive_interval', 'tcp_keepalive_probes', 'version')";
 pub(super) const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Uptime', 'Slave_running')";
 
 #[cfg(test)]

@@ -18,11 +18,12 @@ use super::login::Login;
 use super::settings::{Place, Settings};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::clients::versions::ServerVersion;
 use crate::locks::observer::{LockState, replica};
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::within;
 use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, loses_numbers, lost};
-use crate::locks::warnings::warn;
+use crate::locks::warnings::{warn, warn_if_old};
 use crate::locks::{Number, Taken, Trouble};
 
 /// One host of a lock's URL.
@@ -85,6 +86,7 @@ impl Host {
             all.into_iter()
                 .map(|(name, value)| (name, value.unwrap_or_default())),
         );
+        warn_if_old(ServerVersion::of_mysql(facts.text("version")), self.shown());
         let mut about = About {
             identity: facts.identity(),
             role: facts.role(!self.is_alone && !self.is_original),

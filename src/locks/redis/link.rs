@@ -10,7 +10,9 @@ use super::errors::{check, meaning};
 use super::target::{Access, Login};
 use crate::clients::redis::replies::info_fields;
 use crate::clients::redis::{Connection, NoReply};
+use crate::clients::versions::ServerVersion;
 use crate::locks::Trouble;
+use crate::locks::warnings::warn_if_old;
 use crate::net::{ClientTls, Stream, TlsFailure, dial};
 use crate::wire::resp::Value;
 
@@ -51,6 +53,8 @@ impl Link {
             round_trip: Duration::ZERO,
         };
         let facts = link.log_in(access).await?;
+        let fields = facts.0.iter().map(|(name, value)| (&**name, &**value));
+        warn_if_old(ServerVersion::of_redis(fields), address);
         Ok((link, facts))
     }
 

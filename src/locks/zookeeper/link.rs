@@ -112,6 +112,7 @@ impl Search<'_> {
             Some(from) => (from.layout, from.timeout.min(client.session_timeout())),
             None => (Layout::read(&client).await?, client.session_timeout()),
         };
+        super::version::check(address);
         // This member may be behind the last one. The request is sent at once, and later ones wait for it.
         drop(client.sync("/"));
         let lag = self.from.map_or(layout.lag(timeout), Link::lag);

@@ -17,6 +17,7 @@ mod observer;
 mod queue;
 mod session;
 mod settings;
+mod version;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;

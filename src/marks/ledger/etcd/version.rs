@@ -1,5 +1,5 @@
-//! Warns about versions of etcd whose leader revokes healthy leases after it was paused or its disk was slow.
-//! The fence holds with them too, but the ownership can move without need.
+//! Warns about versions of etcd that are not supported, or whose leader revokes healthy leases after it was paused or
+//! its disk was slow. The fence holds with the latter too, but the ownership can move without need.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,8 @@ use super::cluster::Cluster;
 use super::failure::Failure;
 use super::settings::DEADLINE;
 use crate::base::pause::Pause;
+use crate::clients::versions::ServerVersion;
+use crate::locks::warnings::warn_if_old;
 
 /// Asks a member for its version until it answers, and warns if that version has the fault.
 pub(super) async fn check(cluster: Arc<Cluster>, at: usize) {
@@ -25,7 +27,10 @@ pub(super) async fn check(cluster: Arc<Cluster>, at: usize) {
             Err(_) => tokio::time::sleep(pause.next()).await,
         }
     };
-    if revokes_leases_early(status.version()) {
+    let version = ServerVersion::of_etcd(status.version());
+    if version.as_ref().is_some_and(ServerVersion::is_too_old) {
+        warn_if_old(version, endpoint);
+    } else if revokes_leases_early(status.version()) {
         tracing::warn!(
             endpoint,
             version = status.version(),

@@ -10,6 +10,8 @@ use super::packets::Packets;
 use super::password;
 use super::proof::Borrowed;
 use crate::base::Reason;
+use crate::clients::versions::ServerVersion;
+use crate::clients::warnings::warn_if_peer_is_old;
 use crate::gate::Protocol;
 use crate::gate::upstream::Conn;
 use crate::protocols::sql::{ClientLink, Database, End, Holder, Link, check_login, proof, room, send_server};
@@ -92,6 +94,8 @@ async fn connect(
         return packets.send_client(client, &payload).await.and(Err(End::Over));
     }
     let greeting = Greeting::parse(&payload).map_err(End::unreachable)?;
+    let version = ServerVersion::of_mysql(&String::from_utf8_lossy(greeting.version()));
+    warn_if_peer_is_old(version, server.stream());
     if holder.gate().listener.upstream.tls.is_some() && !greeting.offers_tls() {
         return Err(End::unreachable(
             "upstream.tls is set, and the server does not offer TLS",

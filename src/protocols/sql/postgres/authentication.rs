@@ -6,8 +6,10 @@ use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 
 use super::Postgres;
 use crate::base::Reason;
+use crate::clients::versions::PostgresParameters;
 use crate::gate::Gate;
 use crate::gate::upstream::Conn;
+use crate::locks::warnings::warn_if_peer_is_old;
 use crate::protocols::sql::{ClientLink, Database, End, read_server, send_server};
 use crate::wire::Malformed;
 use crate::wire::postgres::{HEADER, PostgresConversation, header, message};
@@ -28,6 +30,7 @@ impl<'a> Authentication<'a> {
     pub async fn run(mut self, conversation: &mut PostgresConversation) -> Result<Option<Vec<u8>>, End> {
         let (mut key, mut is_asked, mut unsent) = (None, false, Vec::new());
         let mut lacks_password = self.gate.settings.options.upstream.require_password;
+        let mut parameters = PostgresParameters::default();
         loop {
             // GSSAPI needs no answer to its last request, so the gate listens to both sides. A message stays in
             // its inbox if the other branch wins.
@@ -45,7 +48,10 @@ impl<'a> Authentication<'a> {
                 return Err(End::new(Reason::NotAllowed, TRUSTED));
             }
             match (kind, &body[..]) {
-                (b'Z', _) => return self.client.send(&unsent).await.map(|()| key),
+                (b'Z', _) => {
+                    warn_if_peer_is_old(parameters.version(), self.server.stream());
+                    return self.client.send(&unsent).await.map(|()| key);
+                }
                 (b'R', [0, 0, 0, SASL, offered @ ..]) if self.must_hide_binding(offered) => {
                     self.client.send(&std::mem::take(&mut unsent)).await?;
                     self.without_binding()
@@ -54,7 +60,10 @@ impl<'a> Authentication<'a> {
                     continue;
                 }
                 (b'R', [0, 0, 0, code, ..]) => is_asked = !matches!(*code, SUCCESS | SASL_FINAL),
-                (b'S', _) => conversation.note_status(&body),
+                (b'S', _) => {
+                    conversation.note_status(&body);
+                    parameters.note(&body);
+                }
                 (b'K', _) => key = Some(body.clone()),
                 _ => {}
             }

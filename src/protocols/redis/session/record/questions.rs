@@ -5,7 +5,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::clients::redis::replies::info_fields;
+use crate::clients::versions::ServerVersion;
 use crate::config::Cover;
+use crate::locks::warnings::warn_if_peer_is_old;
 use crate::protocols::redis::proof::identity::{CLIENT_ID, SessionId, client_address, client_id};
 use crate::protocols::redis::proof::parts::other_product;
 use crate::protocols::redis::proof::{Rights, SHARED, Surveyed};
@@ -73,6 +76,7 @@ pub(super) fn warn_once(relay: &Relay<'_>, problem: &str, why: &str) {
 pub(super) async fn learn(relay: &mut Relay<'_>, rights: Rights) -> Result<Learned, End> {
     let surveyed = survey(relay).await?;
     let [id, info, hello, client] = answers(relay).await?;
+    warn_if_old(relay, &info);
     let surveyed = match surveyed {
         Ok(surveyed) => surveyed,
         Err(why) => return Ok(Learned::Never(why)),
@@ -143,6 +147,12 @@ pub(super) async fn learn(relay: &mut Relay<'_>, rights: Rights) -> Result<Learn
     Ok(Learned::Identity(Box::new(identity)))
 }
 
+fn warn_if_old(relay: &Relay<'_>, info: &Value) {
+    if let Some((conn, info)) = relay.server.conn().zip(info.as_str()) {
+        warn_if_peer_is_old(ServerVersion::of_redis(info_fields(info)), conn.stream());
+    }
+}
+
 /// The backend's survey, or why no client's connection may ask it.
 async fn survey(relay: &mut Relay<'_>) -> Result<Result<Surveyed, &'static str>, End> {
     let (control, survey) = relay.control_and_survey();
@@ -187,6 +197,9 @@ async fn learn_without_rights(
         return Ok(None);
     };
     let run = run_id(&info).filter(|_| client_address(&listed) == Some(address));
+    if run.is_some() {
+        warn_if_old(relay, &info);
+    }
     Ok(run.map(|run| (run, id)))
 }
 
