@@ -52,7 +52,8 @@ fn code_inside<'a>(code: &'a str, text: &str) -> &'a str {
         .any(|words| text.contains(words));
     let mut states = STATES.iter().map(|(code, _)| *code);
     match code {
-        "ERR" if is_denied => "NOPERM",
+        // Redis 6 gives a script the error without a code.
+        "ERR" | "@user_script:" if is_denied => "NOPERM",
         "ERR" => states
             .find(|code| text.contains(&format!("-{code} ")))
             .unwrap_or(code),

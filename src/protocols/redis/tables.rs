@@ -3,6 +3,7 @@
 
 #[cfg(test)]
 pub mod tests;
+mod version_6;
 
 use super::command::{ConnectionCommand, may_block};
 use crate::decide::rules::redis::{Access, Begin, Command, Find, Flags, KeySpec, Table};
@@ -11,11 +12,15 @@ use crate::wire::resp::Value;
 /// `None` if this is not a reply to `COMMAND`.
 pub fn read(reply: &Value) -> Option<Table> {
     let mut table = Table::default();
+    let lacks_subcommands = version_6::has_sent(reply);
     for entry in reply.list() {
         if let Some(mut command) = command(entry) {
             let own = ConnectionCommand::read(&[command.name.as_bytes()]).is_some();
             let blocks = may_block(&command.name, command.flags.blocking, &[b"block"]);
             command.usual = command.one_key().filter(|_| !own && !blocks);
+            if lacks_subcommands {
+                version_6::add_subcommands(&mut command);
+            }
             table.add(command);
         }
     }

@@ -1,0 +1,54 @@
+//! Redis 6 has subcommands, but its table doesn't list them. Without them, a rule for `CONFIG SET` would match nothing.
+
+use crate::decide::rules::redis::Command;
+use crate::wire::resp::Value;
+
+/// Only Redis 6 has `STRALGO`. Other products without such lists have subcommands of their own.
+pub(super) fn has_sent(table: &Value) -> bool {
+    let mut names = table
+        .list()
+        .iter()
+        .filter_map(|entry| entry.list().first()?.text());
+    names.any(|name| name == b"stralgo")
+}
+
+/// Each subcommand gets the flags and the keys of the whole command.
+pub(super) fn add_subcommands(command: &mut Command) {
+    let Some((_, names)) = SUBCOMMANDS.iter().find(|(name, _)| **name == *command.name) else {
+        return;
+    };
+    command.usual = None;
+    let whole = command.clone();
+    for name in names.split(' ').chain(["help"]) {
+        let mut below = whole.clone();
+        below.name = format!("{} {name}", whole.name).into();
+        command.below.insert(name.as_bytes().into(), below);
+    }
+}
+
+const SUBCOMMANDS: [(&str, &str); 14] = [
+    (
+        "acl",
+        "cat deluser genpass getuser list load log save setuser users whoami",
+    ),
+    (
+        "client",
+        "caching getname getredir id info kill list pause reply setname tracking trackinginfo unblock unpause",
+    ),
+    (
+        "cluster",
+        "addslots bumpepoch count-failure-reports countkeysinslot delslots failover flushslots forget getkeysinslot \
+         info keyslot meet myid nodes replicas replicate reset saveconfig set-config-epoch setslot slaves slots",
+    ),
+    ("command", "count getkeys info"),
+    ("config", "get resetstat rewrite set"),
+    ("latency", "doctor graph history latest reset"),
+    ("memory", "doctor malloc-stats purge stats usage"),
+    ("module", "list load unload"),
+    ("object", "encoding freq idletime refcount"),
+    ("pubsub", "channels numpat numsub"),
+    ("script", "debug exists flush kill load"),
+    ("slowlog", "get len reset"),
+    ("xgroup", "create createconsumer delconsumer destroy setid"),
+    ("xinfo", "consumers groups stream"),
+];
