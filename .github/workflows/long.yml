@@ -72,6 +72,7 @@ jobs:
           - { suite: lake, setup: --lake }
           - { suite: services }
           - { suite: models }
+          - { suite: versions }
           - { suite: clusters, setup: --clusters, go: true }
           - { suite: suites, setup: --long, go: true }
           - { suite: image, setup: --image }

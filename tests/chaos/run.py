@@ -31,7 +31,7 @@ SKIPPED = 77
 
 def main() -> int:
     options = parse(list(LAST_FAULTS))
-    os.environ["PATH"] = os.pathsep.join([*other_etcd(), os.environ["PATH"], "/usr/sbin", "/sbin"])
+    os.environ["PATH"] = os.pathsep.join([*chosen_servers(), os.environ["PATH"], "/usr/sbin", "/sbin"])
     of_stores = [name for store in options.stores for name in KINDS[store].programs]
     if obstacle := sandbox.obstacle([*etcd.PROGRAMS, *admin.PROGRAMS, *held_jobs.PROGRAMS, *of_stores]):
         print(f"chaos: {obstacle}")
@@ -52,13 +52,13 @@ def main() -> int:
     return 1 if missed else 0
 
 
-def other_etcd() -> list[str]:
-    """The folder of the etcd that FENCEGATE_ETCD names. An etcdctl beside it is used too."""
-    if not (named := os.environ.get("FENCEGATE_ETCD")):
+def chosen_servers() -> list[str]:
+    """The folder with the servers that take the place of the installed ones."""
+    if not (named := os.environ.get("FENCEGATE_SERVERS")):
         return []
-    if not (path := shutil.which(named)) or Path(path).name != "etcd":
-        raise SystemExit(f"chaos: FENCEGATE_ETCD names {named}, which is no program with the name etcd")
-    return [os.path.dirname(os.path.abspath(path))]
+    if not (folder := Path(named, "bin")).is_dir():
+        raise SystemExit(f"chaos: FENCEGATE_SERVERS names {named}, which has no folder bin")
+    return [str(folder.absolute())]
 
 
 def find_program(options: Options) -> str:

@@ -21,6 +21,23 @@ pub fn free_port() -> u16 {
     port
 }
 
+/// Like [`free_port`], for a node of a Redis cluster. It also keeps the port of the node's bus, which is 10,000 higher.
+pub fn free_cluster_port() -> u16 {
+    loop {
+        let port = free_port() - 10_000;
+        let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
+        // With `SO_REUSEADDR`, this would succeed for the port of another test.
+        if socket
+            .bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, port)).into())
+            .is_ok()
+        {
+            socket.set_reuse_address(true).unwrap();
+            close_with_thread(socket);
+            return port;
+        }
+    }
+}
+
 /// The listener's connections, for another thread. They end with the calling thread, so that a stub doesn't keep its
 /// thread, its port and its memory while all later tests run.
 pub fn incoming(listener: TcpListener) -> impl Iterator<Item = TcpStream> {

@@ -9,8 +9,15 @@ use super::backends::run;
 use super::skips::{CANNOT_RUN, end_without, skip_without_conda};
 
 /// Returns its argument: the path of a file, or the name of a program in `PATH`. Without that file, the test ends.
+///
+/// For one of Debian's servers, it returns [the chosen one](chosen_server), if there is one.
 #[track_caller]
 pub fn installed(program: &str) -> &str {
+    if DEBIAN_SERVERS.contains(&program)
+        && let Some(chosen) = chosen_server(program.rsplit('/').next().unwrap())
+    {
+        return chosen.display().to_string().leak();
+    }
     let exists = match program.contains('/') {
         true => Path::new(program).exists(),
         false => in_path(program).is_some(),
@@ -19,6 +26,13 @@ pub fn installed(program: &str) -> &str {
         end_without(program);
     }
     program
+}
+
+/// The file with this name in `$FENCEGATE_SERVERS/bin`. It takes the place of the usual version of that server.
+pub fn chosen_server(name: &str) -> Option<PathBuf> {
+    let folder = PathBuf::from(std::env::var_os("FENCEGATE_SERVERS")?).join("bin");
+    assert!(folder.is_dir(), "FENCEGATE_SERVERS must name a folder with bin/");
+    Some(folder.join(name)).filter(|file| file.exists())
 }
 
 /// Returns the shell script. If it calls one of the usual clients, and that is missing, the test ends.
@@ -85,6 +99,15 @@ pub fn in_path(name: &str) -> Option<PathBuf> {
         .map(|folder| folder.join(name))
         .find(|program| program.is_file())
 }
+
+const DEBIAN_SERVERS: [&str; 6] = [
+    "/usr/bin/mariadb-install-db",
+    "/usr/bin/redis-server",
+    "/usr/sbin/mariadbd",
+    "/usr/share/java/zookeeper.jar",
+    "etcd",
+    "etcdctl",
+];
 
 const CLIENTS: [&str; 10] = [
     "curl",

@@ -18,6 +18,7 @@ use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
 use crate::harness::poll::wait_for_start;
 use crate::harness::processes::send_signal;
 use crate::harness::programs::has_from_conda;
+use crate::harness::skip;
 
 /// The rules of most tests.
 pub const RULES: &str = r#"
@@ -68,7 +69,7 @@ impl Server {
         let program = installed(program.to_str().unwrap());
         let debug = match major_version(program) {
             ..7 => "",
-            _ => "enable-debug-command yes",
+            _ => "enable-debug-command yes\nenable-module-command yes",
         };
         let text = format!(
             "port {port}\nbind 127.0.0.1\nsave \"\"\ndir {}\n{debug}\n{}\n",
@@ -111,6 +112,22 @@ impl Drop for Server {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
+}
+
+/// Whether the usual server is Redis 6, which lacks this feature. Then this says that the test is skipped.
+pub fn lacks_before_7(feature: &str) -> bool {
+    let is_older = major_version(installed("/usr/bin/redis-server")) < 7;
+    if is_older {
+        skip(&format!("Redis before 7.0 lacks {feature}"));
+    }
+    is_older
+}
+
+/// The command that gives the first, second or third node its third of the slots. Redis 6 has no `ADDSLOTSRANGE`.
+pub fn add_slots_command(node: usize) -> String {
+    let slots = [0..=5460, 5461..=10922, 10923..=16383][node].clone();
+    let slots: Vec<_> = slots.map(|slot| slot.to_string()).collect();
+    format!("CLUSTER ADDSLOTS {}", slots.join(" "))
 }
 
 fn major_version(program: &str) -> u32 {

@@ -5,6 +5,7 @@ use serde_json::json;
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{ask, wait_until};
 use crate::harness::locks::{Consul, RedisMember, Sentinels, Service};
+use crate::harness::redis::lacks_before_7;
 use crate::locks::etcd::{Job, assert_says};
 
 /// With `--try` and with `--wait`.
@@ -73,7 +74,9 @@ fn a_redis_that_takes_no_writes_is_busy_only_with_a_holder() {
     assert_says(&["--lock", &url("free"), "--wait", "1ms"], 0, "");
     server.ask("CONFIG SET min-replicas-to-write 1");
     assert_both_say(&url("held"), 75, "another process");
-    assert_both_say(&url("free"), 125, "NOREPLICAS");
+    if !lacks_before_7("min-replicas-to-write for scripts") {
+        assert_both_say(&url("free"), 125, "NOREPLICAS");
+    }
     server.freeze();
     assert_both_say(&url("held"), 125, "can't be taken");
 }

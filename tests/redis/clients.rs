@@ -1,7 +1,7 @@
 //! `clients`: a connection does nothing before the gate has checked its login. Also the rule for a whole server.
 
 use crate::harness::gate::{Gate, fences};
-use crate::harness::redis::{Client, Server, says, setup, start_with, until};
+use crate::harness::redis::{Client, Server, lacks_before_7, says, setup, start_with, until};
 use crate::harness::secrets::{Secrets, assert_hidden};
 
 const ALL: &str = "\n      - { name: all, match: {}, resource: all, token: { connection: true } }\n";
@@ -142,6 +142,9 @@ fn a_rule_for_the_whole_server_fences_writes_without_a_key_also_after_a_restart(
             "EVAL return 0",
             "SET a 1",
         ] {
+            if command.starts_with("FUNCTION") && lacks_before_7("functions") {
+                continue;
+            }
             assert!(
                 !Client::holder(&gate, 2).ask(command).starts_with('-'),
                 "{command}"

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::harness::gate::{Gate, PATIENCE, Pki, sleep_until};
 use crate::harness::redis::{
-    Client, RULES, Server, fences, says, setup, start, start_with, until, waiting, written,
+    Client, RULES, Server, fences, lacks_before_7, says, setup, start, start_with, until, waiting, written,
 };
 
 #[test]
@@ -376,6 +376,9 @@ fn every_type_of_either_version_passes_as_it_is() {
 
 #[test]
 fn scripts_by_their_hash_and_functions_are_fenced_by_the_keys_that_they_declare() {
+    if lacks_before_7("functions") {
+        return;
+    }
     let (server, gate) = start();
     let mut client = Client::holder(&gate, 3);
     let sha = client.ask("SCRIPT LOAD return(redis.call('set',KEYS[1],'s'))");

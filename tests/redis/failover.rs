@@ -4,7 +4,7 @@ use crate::harness::backends::free_port;
 use crate::harness::failover::{Holders, assert_has_primary, assert_in_order, wait_for_upstream};
 use crate::harness::gate::{Conn, Gate, Pki, is_long_run, wait_until};
 use crate::harness::locks::{RedisMember, Sentinels};
-use crate::harness::redis::{Client, RULES, Server, says, setup};
+use crate::harness::redis::{Client, RULES, Server, lacks_before_7, says, setup};
 use crate::harness::secrets::{Secrets, assert_hidden};
 
 #[test]
@@ -103,7 +103,11 @@ fn killed_primary_is_replaced_and_a_lone_sentinel_does_not_lead_back() {
         "sentinel monitor main 127.0.0.1 {} 2",
         all.servers[0].port
     )]);
-    let is_heard = || all.sentinels[0].ask("CLIENT LIST").contains("cmd=sentinel|myid");
+    let question = match lacks_before_7("subcommands in CLIENT LIST") {
+        true => "cmd=sentinel",
+        false => "cmd=sentinel|myid",
+    };
+    let is_heard = || all.sentinels[0].ask("CLIENT LIST").contains(question);
     wait_until("the gate's question", is_heard);
     wait_for_upstream(&gate, "unconfirmed", Some(port), "too few Sentinels");
     assert_eq!(Client::holder(&gate, 1).ask("SET orders:2 x"), "+OK");

@@ -5,7 +5,9 @@ use crate::harness::gate::sessions::wait_for_metric;
 use std::time::{Duration, Instant};
 
 use crate::harness::gate::{self, PATIENCE};
-use crate::harness::redis::{Client, RULES, Server, says, setup, start, start_with, until, waiting, written};
+use crate::harness::redis::{
+    Client, RULES, Server, lacks_before_7, says, setup, start, start_with, until, waiting, written,
+};
 
 // ---- refusals within a pipeline
 
@@ -205,7 +207,9 @@ fn a_script_writes_what_it_declares() {
         &client.ask(&format!("EVAL {set} 1 x")),
         &["-FENCED unmatched write"],
     );
-    assert_eq!(client.ask("EVAL_RO return(1) 0"), ":1");
+    if !lacks_before_7("EVAL_RO") {
+        assert_eq!(client.ask("EVAL_RO return(1) 0"), ":1");
+    }
     let mut old = Client::holder(&gate, 2);
     says(
         &old.ask(&format!("EVAL {set} 1 orders:1")),
@@ -726,6 +730,9 @@ fn a_rule_that_observes_refuses_nothing_and_counts() {
 
 #[test]
 fn explain_asks_the_server_which_keys_a_command_touches() {
+    if lacks_before_7("the difference between read and written keys") {
+        return;
+    }
     let (_server, gate) = start();
     let explain = |words: &[&str]| {
         let output = std::process::Command::new(env!("CARGO_BIN_EXE_fencegate"))

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::harness::backends::python_with;
 use crate::harness::gate::{Gate, fences};
-use crate::harness::redis::{Client, Server, says, setup, start_with, until};
+use crate::harness::redis::{Client, Server, lacks_before_7, says, setup, start_with, until};
 
 const LOCKS: &str = r#"locks: [{ name: tables, lock: "tables/{table}", resource: "table/{table}" }]"#;
 const RULES: &str = r#"
@@ -36,6 +36,9 @@ fn marks(gate: &Gate) -> String {
 
 #[test]
 fn a_foreign_read_raises_nothing_and_a_foreign_write_is_refused_with_both_names() {
+    if lacks_before_7("the difference between read and written keys") {
+        return;
+    }
     for form in [
         "FENCE 20 LOCK tables/report HOLDER host=a,pid=1",
         "fence 20 holder host=a,pid=1 lock tables%2Freport",
@@ -165,6 +168,9 @@ fn a_reload_of_the_locks_reaches_connections_transactions_and_blocking_commands(
 
 #[test]
 fn a_former_name_gets_the_token_of_the_list() {
+    if lacks_before_7("the difference between read and written keys") {
+        return;
+    }
     let (_server, mut gate) = start_with(setup(&RULES.replace("table/{", "old/{")));
     gate.raise("old/a", 4);
     gate.setup = setup(RULES).top(LOCKS);

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use crate::harness::gate::{self, PATIENCE};
-use crate::harness::redis::{self, Client, Server, setup, start_with, until};
+use crate::harness::redis::{self, Client, Server, lacks_before_7, setup, start_with, until};
 
 /// With this rule, everything passes without a token.
 const ALL: &str = r#"
@@ -62,6 +62,9 @@ fn a_subscriber_is_seen_as_one() {
 
 #[test]
 fn each_subscription_is_over_with_its_last_confirmation() {
+    if lacks_before_7("SSUBSCRIBE") {
+        return;
+    }
     let (_server, gate) = start();
     for version in ["2", "3"] {
         let mut client = Client::of(gate.port);

@@ -114,6 +114,9 @@ fn assert_waits(gate: &Gate, mut new: Client) {
     assert_eq!(findings(gate, "gone"), 0.0);
 }
 
+/// Redis 6 can't take away a single subcommand.
+const NO_KILL: &str = "-client +client|id +client|info +client|list +client|unblock";
+
 #[test]
 fn a_write_that_was_lost_without_proof_settles_only_by_time() {
     let server = Server::start();
@@ -246,7 +249,8 @@ fn the_new_holders_login_gives_proof_where_the_gate_has_no_rights() {
 fn the_gates_user_vouches_for_a_client_that_may_not_send_info() {
     let server = Server::with(&[
         "user default on nopass +command +info +client|list +client|kill",
-        "user job on >pw ~* +@all -@dangerous",
+        // Before version 7, @dangerous has all of CLIENT.
+        "user job on >pw ~* +@all -@dangerous +client|info",
         "user plain on >pw ~* +set",
     ]);
     // The server sees the address of the trap, which only the first user can find out.
@@ -267,7 +271,7 @@ fn the_gates_user_vouches_for_a_client_that_may_not_send_info() {
 
 #[test]
 fn without_the_right_to_kill_the_new_holder_waits() {
-    let server = Server::with(&["user default on nopass ~* +@all -client|kill"]);
+    let server = Server::with(&[&format!("user default on nopass ~* +@all {NO_KILL}")]);
     let trap = Trap::before(&server);
     let gate = patient().start(trap.port);
     lose_a_write(Client::holder(&gate, 1));
@@ -323,7 +327,7 @@ fn with_proof_false_the_server_is_asked_nothing() {
 
 #[test]
 fn a_script_that_outlasts_settle_after_holds_the_new_holder_back() {
-    let server = Server::with(&["busy-reply-threshold 10"]);
+    let server = Server::with(&["lua-time-limit 10"]);
     let trap = Trap::before(&server);
     let gate = setup(RULES).settle_after("100ms").start(trap.port);
     let (mut old, mut new) = (Client::holder(&gate, 1), Client::holder(&gate, 2));
@@ -363,7 +367,10 @@ fn after_kill_9_the_next_run_ends_the_old_session() {
     let trap = Trap::before(&server);
     let mut gate = patient().start(trap.port);
     // This run can't end the session itself.
-    assert_eq!(server.client().ask("ACL SETUSER default -client|kill"), "+OK");
+    assert_eq!(
+        server.client().ask(&format!("ACL SETUSER default {NO_KILL}")),
+        "+OK"
+    );
     lose_a_write(Client::holder(&gate, 1));
     let mut open = Client::holder(&gate, 1);
     assert_eq!(open.ask("SET orders:2 a"), "+OK");
@@ -388,7 +395,10 @@ fn after_kill_9_a_former_name_waits_for_the_upstream_that_has_served_it_last() {
     let mut old = Client::holder(&gate, 1);
     assert_eq!(old.ask("SET orders:1 a"), "+OK");
     gate.kill();
-    assert_eq!(second.client().ask("ACL SETUSER default -client|kill"), "+OK");
+    assert_eq!(
+        second.client().ask(&format!("ACL SETUSER default {NO_KILL}")),
+        "+OK"
+    );
     gate.setup.rules = RULES.into();
     gate.start();
     gate.wait_for_log("+info +client|kill");

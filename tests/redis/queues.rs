@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::harness::gate::{Gate, wait_until};
 use crate::harness::ports::free_port;
 use crate::harness::redis::{
-    Client, RULES, Server, newer_server, says, setup, start, start_with, until, waiting, written,
+    Client, RULES, Server, lacks_before_7, newer_server, says, setup, start, start_with, until, waiting,
+    written,
 };
 
 /// Each blocking write with `SECONDS` or `MS` as its timeout, and a command that gives it an element.
@@ -24,6 +25,11 @@ const POPS: [(&str, &str); 9] = [
         "XADD free:s * job 1",
     ),
 ];
+
+fn known_pops() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let is_known = |(pop, _): &(&str, &str)| !(pop.contains("MPOP") && lacks_before_7("BLMPOP and BZMPOP"));
+    POPS.into_iter().filter(is_known)
+}
 
 fn with_timeout(pop: &str, ms: u32) -> String {
     pop.replace("SECONDS", &(f64::from(ms) / 1000.0).to_string())
@@ -58,7 +64,7 @@ fn each_blocking_pop_waits_on_and_gets_the_new_holders_element() {
         let (gate, mut tokens) = (setup(RULES).start(server.port), 1..);
         server.client().ask("XGROUP CREATE free:s block $ MKSTREAM");
         for (hello, ms) in [("HELLO 2", 0), ("HELLO 3", 600_000)] {
-            for ((pop, push), token) in POPS.into_iter().zip(&mut tokens) {
+            for ((pop, push), token) in known_pops().zip(&mut tokens) {
                 let mut worker = blocked(&server, &gate, &[hello, &with_timeout(pop, ms), "PING"]);
                 Client::holder(&gate, token).ask(push);
                 let replies = worker.replies(3);
@@ -80,7 +86,7 @@ fn a_timeout_ends_as_at_the_server_however_many_holders_come() {
     let mut workers = Vec::new();
     for (hello, (pop, _)) in ["HELLO 2", "HELLO 3"]
         .into_iter()
-        .flat_map(|hello| POPS.map(|pop| (hello, pop)))
+        .flat_map(|hello| known_pops().map(move |pop| (hello, pop)))
     {
         let clients = [server.client(), Client::of(gate.port)];
         workers.push(thread::spawn(move || {

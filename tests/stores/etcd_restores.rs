@@ -1,7 +1,7 @@
 //! etcd goes back to an older copy while gates run, and neither its cluster id nor its revision shows that.
 //!
-//! etcd 3.4 has no `--bump-revision`, so writes to another key raise its revision. With `FENCEGATE_ETCD`, the tests use
-//! the `etcdutl` beside that program.
+//! etcd 3.4 has no `--bump-revision`, so writes to another key raise its revision. With a newer etcd, the tests use
+//! the `etcdutl` beside it.
 
 use std::process::Command;
 

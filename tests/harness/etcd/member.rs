@@ -186,7 +186,10 @@ impl Etcd {
     }
 
     pub fn program(&self) -> PathBuf {
-        self.setup.program.clone().unwrap_or_else(|| binary("etcd"))
+        self.setup
+            .program
+            .clone()
+            .unwrap_or_else(|| installed("etcd").into())
     }
 
     /// Where the other members reach this one.
@@ -427,13 +430,5 @@ impl Control {
     pub fn revision(&self) -> i64 {
         let answer = self.must(async |mut client| client.get("x", None).await);
         answer.header().unwrap().revision()
-    }
-}
-
-/// The installed program, or the same program beside the etcd that `FENCEGATE_ETCD` names.
-pub(super) fn binary(name: &str) -> PathBuf {
-    match std::env::var_os("FENCEGATE_ETCD") {
-        Some(etcd) => Path::new(&etcd).with_file_name(name),
-        None => PathBuf::from(installed(name)),
     }
 }

@@ -3,12 +3,13 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::member::{Etcd, binary};
+use super::member::Etcd;
+use crate::harness::backends::installed;
 
 impl Etcd {
     /// Saves a copy of the database to `file`.
     pub fn snapshot(&self, file: &Path) {
-        let done = Command::new(binary("etcdctl"))
+        let done = Command::new(installed("etcdctl"))
             .env("ETCDCTL_API", "3")
             .args(["--endpoints", &self.endpoint(0), "snapshot", "save"])
             .arg(file)
@@ -22,11 +23,11 @@ impl Etcd {
     /// Kills the only member and starts it on this copy of its database. A different `token` makes it a
     /// different cluster.
     pub fn restore(&mut self, file: &Path, token: &str) {
-        self.restore_by(&binary("etcdctl"), file, token, &[]);
+        self.restore_by(Path::new(installed("etcdctl")), file, token, &[]);
     }
 
     /// The same, but the cluster keeps its id, and gets a higher revision than it had. Without an `etcdutl` beside
-    /// `FENCEGATE_ETCD`, writes raise the revision, so clients must be kept away meanwhile.
+    /// etcd, writes raise the revision, so clients must be kept away meanwhile.
     pub fn restore_with_higher_revision(&mut self, file: &Path) {
         let etcdutl = self.program().with_file_name("etcdutl");
         if etcdutl.exists() {

@@ -7,6 +7,7 @@ use super::{Service, folder};
 use crate::harness::backends::free_port;
 use crate::harness::gate::{Ask, ask};
 use crate::harness::poll::wait_for_start;
+use crate::harness::programs::chosen_server;
 use crate::harness::skips::skip_without_conda;
 
 /// A running Consul.
@@ -50,6 +51,7 @@ impl Consul {
             .chain([concat!(env!("CARGO_TARGET_TMPDIR"), "/consul/bin").into()])
             .map(|folder| folder.join("consul"))
             .find(|program| program.is_file());
+        let found = chosen_server("consul").or(found);
         if found.is_none() {
             skip_without_conda("consul");
         }

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{PASSWORD, Service, as_nobody, create_postgres, debian_postgres, folder, postgres_program, ran};
+use super::{PASSWORD, Service, as_nobody, create_postgres, folder, postgres_program, ran, usual_postgres};
 use crate::harness::backends::{free_port, installed};
 use crate::harness::gate::{Pki, wait_until};
 use crate::harness::poll::wait_for_start;
@@ -217,7 +217,7 @@ impl Database {
             .arg(folder.path().join("data")));
         Database::ready(
             Kind::Postgres,
-            Service::run_postgres(debian_postgres(), folder, port, &[]),
+            Service::run_postgres(usual_postgres(), folder, port, &[]),
         )
     }
 

@@ -16,6 +16,7 @@ use crate::harness::etcd::{Etcd, wait_for};
 use crate::harness::gate::{Conn, Pki, Reply, ask};
 use crate::harness::poll::{START_MAX, poll};
 use crate::harness::processes::{send_signal, tied_to_thread};
+use crate::harness::programs::chosen_server;
 use crate::harness::skips::skip_without_conda;
 
 /// A running API server. All Leases of these functions are in the namespace `default`.
@@ -92,6 +93,7 @@ impl Kubernetes {
             .chain(std::env::split_paths(&path))
             .map(|folder: PathBuf| folder.join(name))
             .find(|program| program.is_file());
+        let found = chosen_server(name).or(found);
         if found.is_none() {
             skip_without_conda(name);
         }

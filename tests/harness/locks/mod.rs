@@ -28,6 +28,7 @@ use crate::harness::backends::{free_port, installed};
 use crate::harness::poll::{START_MAX, wait_for_start, wait_until_listening};
 use crate::harness::postgres::{Postgres, newest_programs, ran};
 use crate::harness::processes::try_signal;
+use crate::harness::programs::chosen_server;
 
 /// A running lock service. It is killed when it is dropped.
 pub struct Service {
@@ -53,10 +54,10 @@ impl Service {
         static TEMPLATE: OnceLock<TempDir> = OnceLock::new();
         let folder = folder();
         let data = folder.path().join("data");
-        let init = |template: &TempDir| create_postgres(&debian_postgres(), template, "scram-sha-256");
+        let init = |template: &TempDir| create_postgres(&usual_postgres(), template, "scram-sha-256");
         copy_template(&TEMPLATE, init, &data);
         copy_for_server(files, &data);
-        Service::run_postgres(debian_postgres(), folder, free_port(), options)
+        Service::run_postgres(usual_postgres(), folder, free_port(), options)
     }
 
     fn run_postgres(postgres: Postgres, folder: TempDir, port: u16, options: &'static [&str]) -> Service {
@@ -245,16 +246,21 @@ fn create_postgres(postgres: &Postgres, folder: &TempDir, method: &str) {
     postgres.create(folder.path(), "postgres", PASSWORD, method, &sql);
 }
 
-fn debian_postgres() -> Postgres {
+fn usual_postgres() -> Postgres {
     Postgres {
-        programs: newest_programs(),
+        programs: postgres_programs(),
         unprivileged: as_nobody,
     }
 }
 
-/// The path of a program of the newest installed PostgreSQL.
+/// The folder of the chosen PostgreSQL, or of the newest installed one.
+fn postgres_programs() -> PathBuf {
+    chosen_server("pg_isready").map_or_else(newest_programs, |probe| probe.parent().unwrap().to_owned())
+}
+
+/// The path of a program of that PostgreSQL.
 pub fn postgres_program(name: &str) -> String {
-    installed(newest_programs().join(name).to_str().unwrap()).into()
+    installed(postgres_programs().join(name).to_str().unwrap()).into()
 }
 
 /// A temporary folder that the servers may write to.

@@ -8,7 +8,7 @@ use tempfile::TempDir;
 
 use super::{PASSWORD, Service, as_nobody, copy_for_server, copy_template, folder, ran};
 use crate::harness::backends::free_port;
-use crate::harness::programs::has_from_conda;
+use crate::harness::programs::{chosen_server, has_from_conda};
 
 impl Service {
     /// Like [`Service::mariadb_with`]. `None` if Oracle's MySQL is not installed.
@@ -55,6 +55,9 @@ impl Service {
 
 /// The path of a program of Oracle's MySQL, if it is installed. If not, this says that the test is skipped.
 pub fn oracle_program(name: &str) -> Option<String> {
+    if let Some(chosen) = chosen_server(name) {
+        return Some(chosen.display().to_string());
+    }
     if !has_from_conda(&[&format!("mysql-server/bin/{name}")]) {
         return None;
     }

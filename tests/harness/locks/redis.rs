@@ -6,7 +6,8 @@ use tempfile::TempDir;
 
 use crate::harness::backends::{free_port, installed};
 use crate::harness::poll::wait_for_start;
-use crate::harness::redis::{Client, Server, written};
+use crate::harness::ports::free_cluster_port;
+use crate::harness::redis::{Client, Server, add_slots_command, written};
 
 /// A server that can be killed and started again on its port.
 pub struct RedisMember {
@@ -18,8 +19,12 @@ pub struct RedisMember {
 
 impl RedisMember {
     pub fn new(program: &Path, lines: &[String]) -> RedisMember {
+        RedisMember::at(free_port(), program, lines)
+    }
+
+    fn at(port: u16, program: &Path, lines: &[String]) -> RedisMember {
         let mut member = RedisMember {
-            port: free_port(),
+            port,
             program: program.to_owned(),
             lines: lines.to_vec(),
             server: None,
@@ -110,7 +115,7 @@ impl Sentinels {
     pub fn start(program: &Path) -> Sentinels {
         let folder = tempfile::tempdir().unwrap();
         let sentinel = folder.path().join("redis-sentinel");
-        std::os::unix::fs::symlink(program, &sentinel).unwrap();
+        std::os::unix::fs::symlink(installed(program.to_str().unwrap()), &sentinel).unwrap();
         let servers: Vec<_> = (0..3).map(|_| RedisMember::new(program, &replicated())).collect();
         for replica in &servers[1..] {
             replica.ask(&format!("REPLICAOF 127.0.0.1 {}", servers[0].port));
@@ -191,26 +196,23 @@ pub struct RedisCluster {
 impl RedisCluster {
     pub fn start(program: &Path) -> RedisCluster {
         let folder = tempfile::tempdir().unwrap();
-        let buses = [(); 4].map(|()| free_port());
-        let node = |bus: &u16| {
+        let node = |_| {
+            let port = free_cluster_port();
             let own = [
                 "cluster-enabled yes\ncluster-node-timeout 2000\ncluster-require-full-coverage no".to_owned(),
                 "cluster-replica-validity-factor 0\ncluster-allow-replica-migration no".to_owned(),
-                format!(
-                    "cluster-port {bus}\ncluster-config-file {}/{bus}.conf",
-                    folder.path().display()
-                ),
+                format!("cluster-config-file {}/{port}.conf", folder.path().display()),
             ];
-            RedisMember::new(program, &[&replicated()[..], &own].concat())
+            RedisMember::at(port, program, &[&replicated()[..], &own].concat())
         };
-        let nodes: Vec<_> = buses.iter().map(node).collect();
-        for (at, slots) in ["0 5460", "5461 10922", "10923 16383"].into_iter().enumerate() {
-            assert_eq!(nodes[at].ask(&format!("CLUSTER ADDSLOTSRANGE {slots}")), "+OK");
-            nodes[at].ask(&format!("CLUSTER SET-CONFIG-EPOCH {}", at + 1));
+        let nodes: Vec<_> = (0..4).map(node).collect();
+        for (at, node) in nodes[..3].iter().enumerate() {
+            assert_eq!(node.ask(&add_slots_command(at)), "+OK");
+            node.ask(&format!("CLUSTER SET-CONFIG-EPOCH {}", at + 1));
         }
         for (at, node) in nodes.iter().enumerate() {
-            for (other, bus) in nodes.iter().zip(buses).take(at) {
-                node.ask(&format!("CLUSTER MEET 127.0.0.1 {} {bus}", other.port));
+            for other in &nodes[..at] {
+                node.ask(&format!("CLUSTER MEET 127.0.0.1 {}", other.port));
             }
         }
         let replicate = format!("CLUSTER REPLICATE {}", nodes[0].ask("CLUSTER MYID"));

@@ -1,4 +1,4 @@
-//! Three members of etcd, with logins by JWT. `FENCEGATE_ETCD` names another version of it.
+//! Three members of etcd, with logins by JWT.
 
 use std::time::{Duration, Instant};
 

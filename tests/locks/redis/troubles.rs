@@ -8,7 +8,7 @@ use super::{Job, assert_ends, assert_guards, gate, hold};
 use crate::harness::etcd::{Forwarder, Mode};
 use crate::harness::gate::wait_until;
 use crate::harness::locks::RedisMember;
-use crate::harness::redis::Server;
+use crate::harness::redis::{Server, lacks_before_7};
 use crate::harness::relay::{Relay, Way};
 
 #[test]
@@ -41,7 +41,7 @@ fn a_hung_connection_ends_no_job_and_fails_no_release() {
 
 #[test]
 fn a_state_of_the_server_is_told_as_what_it_is() {
-    let server = RedisMember::new(RedisMember::debian(), &["busy-reply-threshold 10".into()]);
+    let server = RedisMember::new(RedisMember::debian(), &["lua-time-limit 10".into()]);
     let url = format!("redis://{}", server.address());
     for (begin, end, words) in [
         (
@@ -70,6 +70,9 @@ fn a_state_of_the_server_is_told_as_what_it_is() {
             "last token",
         ),
     ] {
+        if begin.contains("min-replicas") && lacks_before_7("min-replicas-to-write for scripts") {
+            continue;
+        }
         server.ask(begin);
         assert_ends(hold(&url, "job").arg("--try"), 125, &[words]);
         server.ask(end);

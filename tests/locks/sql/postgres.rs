@@ -145,6 +145,8 @@ fn assert_logs_in(database: &Database, pki: &Pki) {
 
 fn assert_uses_the_schema_if_it_must(database: &Database) {
     database.sql("DROP TABLE fencegate_locks; ALTER DATABASE app OWNER TO postgres");
+    // In PostgreSQL 14, everybody has this right.
+    database.sql("REVOKE CREATE ON SCHEMA public FROM PUBLIC");
     original(database).assert_refused("as an administrator");
     let holder = Hold::named(&format!("{}?currentSchema=shop", url(database))).start();
     original(database).assert_busy(Some(holder.number));

@@ -14,7 +14,9 @@ use crate::harness::backends::{free_port, installed, program, run};
 use crate::harness::gate::dice::{Dice, rounds, seed};
 use crate::harness::gate::{Gate, is_long_run};
 use crate::harness::pages;
-use crate::harness::redis::{Client, Server, fences, newer_server, says, setup, until, written};
+use crate::harness::redis::{
+    Client, Server, fences, lacks_before_7, newer_server, says, setup, until, written,
+};
 
 /// Each key is a resource, and only a write raises its mark.
 const RULES: &str = r#"
@@ -25,6 +27,9 @@ const DEBIAN: &str = "/usr/bin/redis-server";
 
 #[test]
 fn redis_7_changes_only_fenced_keys() {
+    if lacks_before_7("PEXPIRETIME, functions and key specifications for modules") {
+        return;
+    }
     try_everything(Path::new(installed(DEBIAN)));
 }
 

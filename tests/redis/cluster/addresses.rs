@@ -9,7 +9,9 @@ use super::nodes::{Cluster, DEBIAN, KEYS, SLOTS, hold, listener, listeners, name
 use crate::harness::backends::{self, free_port};
 use crate::harness::failover::{assert_has_primary, wait_for_upstream};
 use crate::harness::gate::{Conn, Pki};
-use crate::harness::redis::{Client, RULES, Server, newer_server, says, setup, until, written};
+use crate::harness::redis::{
+    Client, RULES, Server, lacks_before_7, newer_server, says, setup, until, written,
+};
 
 const LISTINGS: [&str; 3] = ["CLUSTER SLOTS", "cluster shards", "CLUSTER NODES"];
 
@@ -109,6 +111,9 @@ fn every_reply_names_listeners(program: &Path) {
 
 #[test]
 fn every_reply_of_redis_7_names_listeners() {
+    if lacks_before_7("host names in a cluster") {
+        return;
+    }
     every_reply_names_listeners(Path::new(DEBIAN));
 }
 
@@ -167,6 +172,9 @@ fn a_node_is_found_by_a_name_or_by_its_id() {
 
 #[test]
 fn nodes_with_one_port_and_no_host_are_told_apart_by_the_slot() {
+    if lacks_before_7("host names in a cluster") {
+        return;
+    }
     // Nobody listens at the port that they announce.
     let port = free_port();
     let lines = format!("cluster-announce-port {port}\ncluster-preferred-endpoint-type hostname");
@@ -215,6 +223,9 @@ fn nodes_that_announce_listeners_are_left_as_they_are() {
 
 #[test]
 fn a_cluster_with_tls_ports_works_also_under_hold() {
+    if lacks_before_7("CLUSTER SHARDS") {
+        return;
+    }
     let (pki, tls_ports) = (Pki::new(), [free_port(), free_port(), free_port()]);
     let (cert, key) = (pki.show("server.pem"), pki.show("server.key"));
     let lines = |at| {

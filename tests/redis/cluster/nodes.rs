@@ -6,7 +6,8 @@ use std::process::Command;
 
 use crate::harness::backends::{self, free_port};
 use crate::harness::gate::{Gate, Setup, program};
-use crate::harness::redis::{Client, RULES, Server, setup, until};
+use crate::harness::ports::free_cluster_port;
+use crate::harness::redis::{Client, RULES, Server, add_slots_command, setup, until};
 
 pub const DEBIAN: &str = "/usr/bin/redis-server";
 /// A key of each primary.
@@ -33,13 +34,9 @@ impl Cluster {
 
     /// `lines` gives more configuration for each node.
     pub fn of(program: &Path, count: usize, lines: impl Fn(usize) -> Vec<String>) -> Cluster {
-        let buses: Vec<u16> = (0..count).map(|_| free_port()).collect();
         let start = |at: usize| {
-            let own = format!(
-                "cluster-enabled yes\ncluster-port {}\nrepl-diskless-sync-delay 0",
-                buses[at]
-            );
-            Server::of(program, free_port(), &[&own, &lines(at).join("\n")])
+            let own = "cluster-enabled yes\nrepl-diskless-sync-delay 0";
+            Server::of(program, free_cluster_port(), &[own, &lines(at).join("\n")])
         };
         let nodes: Vec<Server> = (0..count).map(start).collect();
         let ids = nodes
@@ -47,15 +44,15 @@ impl Cluster {
             .map(|node| node.client().ask("CLUSTER MYID"))
             .collect();
         let cluster = Cluster { nodes, ids };
-        for (at, range) in ["0 5460", "5461 10922", "10923 16383"].iter().enumerate() {
+        for at in 0..3 {
             cluster.tell(at, &format!("CLUSTER SET-CONFIG-EPOCH {}", at + 1));
-            cluster.tell(at, &format!("CLUSTER ADDSLOTSRANGE {range}"));
+            cluster.tell(at, &add_slots_command(at));
         }
-        for (at, bus) in buses.iter().enumerate() {
+        for at in 0..count {
             for earlier in 0..at {
                 cluster.tell(
                     earlier,
-                    &format!("CLUSTER MEET 127.0.0.1 {} {bus}", cluster.nodes[at].port),
+                    &format!("CLUSTER MEET 127.0.0.1 {}", cluster.nodes[at].port),
                 );
             }
         }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{Trap, assert_waits, findings, lose_a_write, patient};
+use super::{NO_KILL, Trap, assert_waits, findings, lose_a_write, patient};
 use crate::harness::backends::free_port;
 use crate::harness::gate::Gate;
 use crate::harness::redis::{Client, RULES, Server, setup, until};
@@ -19,7 +19,10 @@ fn listener_for(server: &Server) -> String {
 /// A gate that was killed before it could end the session of a lost write.
 fn killed(server: &Server, trap: &Trap) -> Gate {
     let mut gate = patient().start(trap.port);
-    assert_eq!(server.client().ask("ACL SETUSER default -client|kill"), "+OK");
+    assert_eq!(
+        server.client().ask(&format!("ACL SETUSER default {NO_KILL}")),
+        "+OK"
+    );
     lose_a_write(Client::holder(&gate, 1));
     gate.kill();
     assert_eq!(server.client().ask("ACL SETUSER default +client|kill"), "+OK");
@@ -60,7 +63,7 @@ fn if_the_recorded_url_leads_elsewhere_another_listener_finds_the_session() {
 #[test]
 fn after_a_restart_of_the_server_a_script_at_another_one_holds_nobody_back() {
     let (before, after) = (Server::start(), Server::start());
-    let (busy, trap) = (Server::with(&["busy-reply-threshold 10"]), Trap::before(&before));
+    let (busy, trap) = (Server::with(&["lua-time-limit 10"]), Trap::before(&before));
     let rules = format!("{RULES}{}", listener_for(&busy));
     let gate = setup(&rules).settle_after("300ms").start(trap.port);
     let (mut old, mut runner, mut admin) = (Client::holder(&gate, 1), busy.client(), busy.client());

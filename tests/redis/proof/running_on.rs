@@ -10,7 +10,7 @@ use std::thread;
 use crate::harness::backends::free_port;
 use crate::harness::gate::{Gate, PATIENCE, Setup};
 use crate::harness::pages;
-use crate::harness::redis::{Client, RULES, Server, newer_server, says, setup, until};
+use crate::harness::redis::{Client, RULES, Server, lacks_before_7, newer_server, says, setup, until};
 use crate::harness::relay::Relay;
 
 #[test]
@@ -18,8 +18,8 @@ fn after_a_lost_reply_the_new_holder_waits_for_a_modules_thread() {
     let newer = ["redis-server", "valkey-server"]
         .into_iter()
         .filter_map(newer_server);
-    let newer = newer.map(|program| Server::of(&program, free_port(), &[LOADS]));
-    for server in newer.chain([Server::with(&[LOADS])]) {
+    let newer = newer.map(|program| Server::of(&program, free_port(), &[]));
+    for server in newer.chain([Server::start()]) {
         load(&server);
         let relay = Relay::before(server.port, 1, PATIENCE);
         let gate = patient().start(relay.port);
@@ -35,7 +35,7 @@ fn after_a_lost_reply_the_new_holder_waits_for_a_modules_thread() {
 
 #[test]
 fn after_a_crash_a_module_counts_that_is_newer_than_the_session() {
-    let server = Server::with(&[LOADS]);
+    let server = Server::start();
     let mut gate = patient().start(server.port);
     let mut old = holder(&gate);
     load(&server);
@@ -163,22 +163,22 @@ fn a_stub_for_redis_enterprise_or_another_product_gives_no_proof() {
         let mut gate = crashed(patient().upstream("proof_covers: [other]"), port);
         assert_waits(&gate);
         gate.wait_for_log("there is no proof");
-        let has_killed = server.client().ask("INFO commandstats").contains("client|kill");
-        assert_eq!(has_killed, name != "enterprise");
+        if !lacks_before_7("subcommands in its statistics") {
+            let has_killed = server.client().ask("INFO commandstats").contains("client|kill");
+            assert_eq!(has_killed, name != "enterprise");
+        }
         gate.setup.upstream = vec![format!("proof_covers: [{name}]")];
         gate.reload();
         assert_eq!(Client::holder(&gate, 34).ask("SET orders:1 new"), "+OK");
     }
 }
 
-const LOADS: &str = "enable-module-command yes";
-
 fn patient() -> Setup {
     setup(RULES).settle_after("1h")
 }
 
 fn with_module() -> Server {
-    let server = Server::with(&[LOADS]);
+    let server = Server::start();
     load(&server);
     server
 }

@@ -246,13 +246,11 @@ fn watch_marks(world: &World, admin: &RwLock<u16>) {
 
 /// Compares the history with the server's log, and the log with the server's lists.
 fn check_server(server: &Server, history: &History) {
-    let log = std::fs::read(
-        server
-            .folder
-            .path()
-            .join("appendonlydir/appendonly.aof.1.incr.aof"),
-    )
-    .unwrap();
+    let read = |name| std::fs::read(server.folder.path().join(name));
+    // The second one is that of Redis 6.
+    let log = read("appendonlydir/appendonly.aof.1.incr.aof")
+        .or_else(|_| read("appendonly.aof"))
+        .unwrap();
     let journal = journal(&log);
     if let Err(wrong) = check(history, &journal) {
         panic!("{wrong}");
