@@ -157,6 +157,8 @@ class _Holders:
 
     async def take_over(self, catch: Catch, loss: Loss) -> None:
         gate, *others = self.stage.gates
+        if others:
+            await self._await_reloads(catch)
         if loss is Loss.CONNECTION:
             self.stage.tap.reset_caught_client()
         if loss is Loss.GATE:
@@ -171,6 +173,16 @@ class _Holders:
             self.record.old.append(self.old.prepare())
             await self.old.send(self.record.old[-1], timeout=self.patience)
             self.old.close()
+
+    async def _await_reloads(self, catch: Catch) -> None:
+        """With several gates, holders must pause until each reload has succeeded. One that waits gets the old write."""
+        if reloads := [gate.reloading for gate in self.stage.gates if gate.reloading]:
+            _, waiting = await asyncio.wait(reloads, timeout=self.patience)
+            if waiting:
+                self.stage.note("a reload has waited")
+                catch.released.set()
+            for reload in reloads:
+                await reload
 
     async def _try_new(self, seconds: float) -> None:
         deadline = time.monotonic() + seconds

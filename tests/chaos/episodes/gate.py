@@ -14,6 +14,9 @@ from setting import DATA, PATIENCE, RECOVERY_BOUND
 from stores.store import Json, Store
 from tap import PORTS
 
+# In the log.
+RELOADED = "the configuration was read again: new requests use it"
+
 
 @dataclass(frozen=True)
 class Config:
@@ -35,6 +38,7 @@ class Config:
 
 class Gate(Daemon):
     config: Config
+    reloading: asyncio.Task[str] | None = None
 
     def __init__(self, name: str, program: str, marks: Json, store: Store, store_port: int) -> None:
         self._file = DATA / f"{name}.yaml"
@@ -58,10 +62,17 @@ class Gate(Daemon):
         await self.serve(config or self.config)
 
     async def reload(self, config: Config) -> None:
-        """Returns only if the gate has reported success."""
+        """Returns when the new file is in use. The answer can wait for old writes, and `reloading` ends with it."""
         self._write(config)
         url = "http://{}:{}/{}".format(*self._admin, admin.RELOAD)
-        await call(["curl", "-qfsS", "-m", str(PATIENCE), *admin.POST, "{}", url])
+        before = self._count_reloads()
+        self.reloading = asyncio.create_task(call(["curl", "-qfsS", "-m", str(PATIENCE), *admin.POST, "{}", url]))
+        # Nobody asks for the answer if the episode ends first.
+        self.reloading.add_done_callback(lambda task: task.cancelled() or task.exception())
+        while not self.reloading.done() and self._count_reloads() == before:
+            await asyncio.wait([self.reloading], timeout=0.1)
+        if self.reloading.done():
+            self.reloading.result()
 
     async def reset(self, token: int, timeout: float) -> None:
         """Returns only if `fences reset` has reported success for the first listener's resource."""
@@ -74,6 +85,9 @@ class Gate(Daemon):
     async def _fences(self, command: str, *words: str) -> str:
         address = "http://{}:{}".format(*self._admin)
         return await call([self.command[0], "fences", command, "--admin", address, str(self.config.first), *words])
+
+    def _count_reloads(self) -> int:
+        return self.log.read_text(errors="replace").count(RELOADED)
 
     async def _is_ready(self) -> bool:
         with suppress(OSError):
