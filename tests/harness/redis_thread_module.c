@@ -64,6 +64,7 @@ int RedisModule_OnLoad(void *context) {
     FIND(StringPtrLen); FIND(ReplyWithSimpleString); FIND(BlockClient); FIND(UnblockClient); FIND(GetThreadSafeContext);
     FIND(FreeThreadSafeContext); FIND(ThreadSafeContextLock); FIND(ThreadSafeContextUnlock);
     SetModuleAttribs(context, "threads", 1, 1);
-    return CreateCommand(context, "threads.set", begin, "write", 1, 1, 1)
-        || CreateCommand(context, "threads.bset", begin, "write blocking", 1, 1, 1);
+    /* Redis 6 refuses this flag. */
+    CreateCommand(context, "threads.bset", begin, "write blocking", 1, 1, 1);
+    return CreateCommand(context, "threads.set", begin, "write", 1, 1, 1);
 }

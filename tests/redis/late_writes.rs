@@ -224,11 +224,13 @@ fn a_script_writes_what_it_declares() {
         &client.ask("SORT orders:1:l STORE x"),
         &["-FENCED unmatched write"],
     );
-    assert_eq!(
-        client.ask("COPY x orders:1:y"),
-        ":0",
-        "COPY only reads its source"
-    );
+    if !lacks_before_7("the difference between read and written keys") {
+        assert_eq!(
+            client.ask("COPY x orders:1:y"),
+            ":0",
+            "COPY only reads its source"
+        );
+    }
 }
 
 // ---- writes in flight

@@ -13,7 +13,10 @@ use crate::harness::redis::{
     Client, RULES, Server, lacks_before_7, newer_server, says, setup, until, written,
 };
 
-const LISTINGS: [&str; 3] = ["CLUSTER SLOTS", "cluster shards", "CLUSTER NODES"];
+fn listings<'a>() -> impl Iterator<Item = &'a str> {
+    let shards = (!lacks_before_7("CLUSTER SHARDS")).then_some("cluster shards");
+    ["CLUSTER SLOTS", "CLUSTER NODES"].into_iter().chain(shards)
+}
 
 /// Asserts that the reply names the wanted ports and none of the hidden ones.
 #[track_caller]
@@ -58,7 +61,7 @@ fn every_reply_names_listeners(program: &Path) {
             let moved = all.moved(1);
             assert_eq!(client.replies(6), ["+PONG", &moved, "x", &moved, &moved, "+PONG"]);
             let of_replica = [&*replicas[0], &replicas[1], "ROLE", "INFO replication"];
-            let commands = LISTINGS.map(|command| (command, &all.ports[..])).into_iter();
+            let commands = listings().map(|command| (command, &all.ports[..]));
             for (command, wanted) in commands.chain(of_replica.map(|command| (command, &all.ports[3..]))) {
                 assert_leads(&client.ask(command), wanted, &real);
                 client.send_all(&["MULTI", "ECHO a", "FENCE 1", command, "ECHO b", "EXEC"]);
@@ -100,7 +103,7 @@ fn every_reply_names_listeners(program: &Path) {
 
     // The replica has no listener here.
     let three = cluster.gate();
-    for command in LISTINGS {
+    for command in listings() {
         let reply = Client::of(three.ports[0]).ask(command);
         assert_leads(&reply, &three.ports, &real);
         assert!(!reply.contains(&cluster.ids[3]), "{reply}");
@@ -134,7 +137,7 @@ fn a_primary_without_a_listener_is_an_error_until_a_reload_adds_one() {
     let mut two = listeners(setup(RULES), &real[..2]);
     let (mut client, get) = (two.holder(0, 1), format!("GET {}", KEYS[2]));
     let cure = format!("add a listener with upstream.url tcp://127.0.0.1:{}", real[2]);
-    for command in [&*get].into_iter().chain(LISTINGS) {
+    for command in [&*get].into_iter().chain(listings()) {
         client.send_all(&["PING", command, "ECHO behind"]);
         let replies = client.replies(3);
         says(
@@ -164,7 +167,7 @@ fn a_node_is_found_by_a_name_or_by_its_id() {
             &cluster.ports(),
         );
         assert_eq!(all.holder(0, 1).ask(&get), all.moved(1));
-        for command in LISTINGS {
+        for command in listings() {
             assert_leads(&all.holder(2, 1).ask(command), &all.ports, &cluster.ports());
         }
     }
@@ -193,6 +196,9 @@ fn nodes_with_one_port_and_no_host_are_told_apart_by_the_slot() {
 
 #[test]
 fn nodes_that_announce_listeners_are_left_as_they_are() {
+    if lacks_before_7("a change of cluster-announce-port while it runs") {
+        return;
+    }
     let cluster = Cluster::start();
     let real = cluster.ports();
     // The third node has a gate of its own, and the first gate has to find that out.
@@ -223,9 +229,6 @@ fn nodes_that_announce_listeners_are_left_as_they_are() {
 
 #[test]
 fn a_cluster_with_tls_ports_works_also_under_hold() {
-    if lacks_before_7("CLUSTER SHARDS") {
-        return;
-    }
     let (pki, tls_ports) = (Pki::new(), [free_port(), free_port(), free_port()]);
     let (cert, key) = (pki.show("server.pem"), pki.show("server.key"));
     let lines = |at| {
@@ -237,7 +240,7 @@ fn a_cluster_with_tls_ports_works_also_under_hold() {
     let cluster = Cluster::of(Path::new(DEBIAN), 3, lines);
     let secured = setup(RULES).upstream(&pki.upstream());
     let plain = listeners(secured.clone(), &tls_ports);
-    for command in LISTINGS {
+    for command in listings() {
         let hidden = [&cluster.ports()[..], &tls_ports].concat();
         assert_leads(&plain.holder(0, 1).ask(command), &plain.ports, &hidden);
     }
@@ -289,7 +292,7 @@ fn hold_opens_a_port_for_each_listener_and_closes_them_all() {
     }
     let hidden = [&all.ports[..], &cluster.ports()].concat();
     let mut other = Client::of(local[2]);
-    for command in LISTINGS {
+    for command in listings() {
         assert_leads(&other.ask(command), &local, &hidden);
         other.send_all(&["MULTI", "FENCE 5", "ECHO a", command, "EXEC"]);
         assert_leads(&other.replies(5)[4], &local, &hidden);

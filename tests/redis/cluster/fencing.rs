@@ -8,7 +8,9 @@ use super::nodes::{Cluster, DEBIAN, KEYS, SLOTS, hold, hold_with, listeners};
 use crate::harness::backends;
 use crate::harness::gate::dice::rounds;
 use crate::harness::gate::is_long_run;
-use crate::harness::redis::{Client, RULES, fences, newer_server, says, setup, until, waiting, written};
+use crate::harness::redis::{
+    Client, RULES, fences, lacks_before_7, newer_server, says, setup, until, waiting, written,
+};
 
 const CLIENT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/redis/cluster/client.py");
 
@@ -73,7 +75,9 @@ fn a_slot_that_moves_keeps_its_fence() {
     cluster.open_slot(SLOTS[0], 0, 1);
     let ask = format!("-ASK {} 127.0.0.1:{}", SLOTS[0], all.ports[1]);
     assert_eq!(source.ask("SET orders:{b} x"), ask);
-    says(&source.ask("MSET orders:{b}:here x orders:{b} x"), &["-TRYAGAIN"]);
+    if !lacks_before_7("TRYAGAIN at the source of a slot") {
+        says(&source.ask("MSET orders:{b}:here x orders:{b} x"), &["-TRYAGAIN"]);
+    }
     assert_eq!(target.ask("SET orders:{b} x"), all.moved(0));
 
     // The gate's own questions don't use ASKING up, and a refused command does.

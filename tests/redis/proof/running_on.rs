@@ -48,6 +48,9 @@ fn after_a_crash_a_module_counts_that_is_newer_than_the_session() {
 
 #[test]
 fn a_command_that_the_gate_unblocks_stays_in_doubt_also_after_a_crash() {
+    if lacks_before_7("the flag blocking for a module's command") {
+        return;
+    }
     for proof in ["proof: true", "proof: false"] {
         let server = with_module();
         let mut gate = patient().upstream(proof).start(server.port);
@@ -66,6 +69,9 @@ fn a_command_that_the_gate_unblocks_stays_in_doubt_also_after_a_crash() {
 
 #[test]
 fn a_command_without_a_fence_that_a_stop_unblocks_may_still_run_too() {
+    if lacks_before_7("the flag blocking for a module's command") {
+        return;
+    }
     let server = with_module();
     let rules = RULES.replace("drain_timeout: 10s", "mode: observe");
     let gate = setup(&rules).version(2).start(server.port);
@@ -112,6 +118,9 @@ fn a_thread_that_a_script_or_a_transaction_has_started_stays_in_doubt() {
 
 #[test]
 fn a_modules_own_reply_and_an_unblocked_blpop_leave_no_doubt() {
+    if lacks_before_7("the flag blocking for a module's command") {
+        return;
+    }
     let server = with_module();
     let gate = patient().start(server.port);
     let mut old = holder(&gate);
@@ -125,6 +134,9 @@ fn a_modules_own_reply_and_an_unblocked_blpop_leave_no_doubt() {
 
 #[test]
 fn the_time_or_proof_covers_ends_the_wait() {
+    if lacks_before_7("the flag blocking for a module's command") {
+        return;
+    }
     for setup in [
         patient().settle_after("200ms"),
         patient().upstream("proof_covers: [threads]"),

@@ -26,6 +26,7 @@ pub(super) fn add_subcommands(command: &mut Command) {
     }
 }
 
+/// Libraries try `CLIENT SETINFO` and `CLUSTER SHARDS` at any version, and expect the server's own error.
 const SUBCOMMANDS: [(&str, &str); 14] = [
     (
         "acl",
@@ -33,12 +34,12 @@ const SUBCOMMANDS: [(&str, &str); 14] = [
     ),
     (
         "client",
-        "caching getname getredir id info kill list pause reply setname tracking trackinginfo unblock unpause",
+        "caching getname getredir id info kill list pause reply setinfo setname tracking trackinginfo unblock unpause",
     ),
     (
         "cluster",
         "addslots bumpepoch count-failure-reports countkeysinslot delslots failover flushslots forget getkeysinslot \
-         info keyslot meet myid nodes replicas replicate reset saveconfig set-config-epoch setslot slaves slots",
+         info keyslot meet myid nodes replicas replicate reset saveconfig set-config-epoch setslot shards slaves slots",
     ),
     ("command", "count getkeys info"),
     ("config", "get resetstat rewrite set"),
