@@ -17,7 +17,7 @@ use crate::harness::backends::{free_port, installed, run};
 use crate::harness::gate::{Front, Gate, PATIENCE, Pki, Setup, wait_until};
 use crate::harness::poll::wait_for_start;
 use crate::harness::processes::send_signal;
-use crate::harness::programs::has_from_conda;
+use crate::harness::programs::{chosen_server, has_from_conda};
 use crate::harness::skip;
 
 /// The rules of most tests.
@@ -121,6 +121,15 @@ pub fn lacks_before_7(feature: &str) -> bool {
         skip(&format!("Redis before 7.0 lacks {feature}"));
     }
     is_older
+}
+
+/// Whether the usual server is Valkey. Then this says that the test is skipped.
+pub fn aborts_at_misplaced_commands() -> bool {
+    let is_valkey = chosen_server("valkey-server").is_some();
+    if is_valkey {
+        skip("Valkey aborts a transaction that has MULTI or WATCH in it");
+    }
+    is_valkey
 }
 
 /// The command that gives the first, second or third node its third of the slots. Redis 6 has no `ADDSLOTSRANGE`.

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use crate::harness::gate::{Gate, PATIENCE, Pki, sleep_until};
 use crate::harness::redis::{
-    Client, RULES, Server, fences, lacks_before_7, says, setup, start, start_with, until, waiting, written,
+    Client, RULES, Server, aborts_at_misplaced_commands, fences, lacks_before_7, says, setup, start,
+    start_with, until, waiting, written,
 };
 
 #[test]
@@ -263,6 +264,9 @@ fn a_server_with_tls_is_reached_by_clients_that_know_nothing_of_it() {
 
 #[test]
 fn what_a_transaction_holds_beside_writes_is_the_servers_to_answer() {
+    if aborts_at_misplaced_commands() {
+        return;
+    }
     let (server, gate) = start();
     let mut client = Client::holder(&gate, 3);
     client.send_all(&[
@@ -327,7 +331,7 @@ fn a_hello_is_the_servers_to_answer_and_its_user_and_name_are_heard() {
     );
     assert_eq!(client.ask("SET orders:1 a"), "+OK");
     assert_eq!(client.ask("GET orders:9"), "nil");
-    says(&client.ask("HELLO 2"), &["[server redis"]);
+    says(&client.ask("HELLO 2"), &["[server ", "proto :2"]);
     assert_eq!(
         client.ask("SET orders:1 b"),
         "+OK",

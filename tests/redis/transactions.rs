@@ -2,7 +2,9 @@
 
 use crate::harness::backends;
 use crate::harness::gate::Gate;
-use crate::harness::redis::{Client, Server, fences, says, setup, start_with, until, waiting};
+use crate::harness::redis::{
+    Client, Server, aborts_at_misplaced_commands, fences, says, setup, start_with, until, waiting,
+};
 
 pub const ORDERS: &str = r#"
       - { name: orders, scope: transaction, match: { keys: "orders:{id}*" }, resource: "orders/{id}", token: { connection: true } }
@@ -46,7 +48,9 @@ fn fence_has_its_own_element_under_both_scopes() {
                 client,
                 "MULTI; FENCE 1; WATCH orders:0; FENCE 1; MGET orders:1; EXEC",
             );
-            says(&replies, &["-ERR WATCH inside", "; [+OK +OK [a]]"]);
+            if !aborts_at_misplaced_commands() {
+                says(&replies, &["-ERR WATCH inside", "; [+OK +OK [a]]"]);
+            }
             assert_eq!(client.ask("WATCH orders:1"), "+OK");
             server.client().ask("SET orders:1 b");
             assert!(run(client, "MULTI; FENCE 1; SET orders:1 c; EXEC").ends_with("+QUEUED; nil"));
