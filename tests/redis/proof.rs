@@ -293,7 +293,7 @@ fn another_server_gives_no_proof_and_loses_no_client() {
     assert_eq!(old.ask("SET orders:1 a"), "+OK");
     let id = old.ask("CLIENT ID");
     let mut namesake = std::iter::repeat_with(|| second.client())
-        .take(100)
+        .take(1000)
         .find_map(|mut client| (client.ask("CLIENT ID") == id).then_some(client))
         .unwrap();
     trap.server.store(second.port, Ordering::SeqCst);
