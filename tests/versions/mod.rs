@@ -158,7 +158,8 @@ fn assert_hold_warns(url: &str, text: &str) {
 fn hold(url: &str, script: &str) -> Command {
     let mut command = Command::new(program());
     command
-        .args(["hold", "--no-via", "--lock", url, "--", "sh", "-c", script])
+        .args(["hold", "--no-via", "--wait", "60s", "--lock", url])
+        .args(["--", "sh", "-c", script])
         .env("MYSQL_PWD", PASSWORD)
         .stdin(Stdio::null());
     command
