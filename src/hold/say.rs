@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Wanted;
 use crate::base::url::Redactor;
-use crate::locks::warnings;
+use crate::clients::warnings;
 
 enum Line {
     Text(String),

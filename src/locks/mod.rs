@@ -48,7 +48,7 @@ pub(crate) use self::redis::{RedisDatabase, redis_database};
 pub use self::store_url::StoreUrl;
 use crate::base::url::{Parts, Redactor, is_secret};
 use crate::base::{Moment, Secret, Token, TokenFormat};
-pub(crate) use crate::clients::{variable, warnings};
+pub(crate) use crate::clients::variable;
 use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
 pub use crate::net::command::asked;
 pub(crate) use crate::net::command::is_asked;

@@ -29,10 +29,10 @@ pub(super) use self::url_error::ConsulUrlError;
 use super::naming::Naming;
 use super::obstacle::{Obstacle, Progress};
 use super::servers::PATIENCE;
-use super::warnings::warn;
 use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner};
 use crate::base::clock::boot_now;
 use crate::base::{Moment, TokenFormat};
+use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::{Form, LockUrl};
 
 pub(super) const SERVICE: Service = Service {

@@ -7,7 +7,7 @@ use hyper::{Request, Response};
 use serde_json::Value;
 
 use crate::clients::versions::ServerVersion;
-use crate::locks::warnings::ask_version_once;
+use crate::clients::warnings::ask_version_once;
 use crate::net::{HttpClient, Stream, dial};
 
 /// Call it with an answer to a request without TLS and without a token. A lock's token rarely has the right `agent:read`.

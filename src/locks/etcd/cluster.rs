@@ -12,7 +12,6 @@ use etcd_client::{
 use tokio::time::{Instant, timeout};
 
 use super::super::servers::{Members, PATIENCE, Pace};
-use super::super::warnings::warn;
 use super::super::{Trouble, variable};
 use super::errors::{etcd_says, is_denied, is_lease_gone};
 use super::risks;
@@ -22,6 +21,7 @@ use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::etcd::{self, Credentials, Login, needs_login};
 use crate::clients::tls::ServiceTls;
+use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
 use crate::endpoint::variable_os;
 use crate::net::ClientFiles;

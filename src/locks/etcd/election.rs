@@ -14,11 +14,11 @@ use super::cluster::Cluster;
 use super::url_error::EtcdUrlError;
 use super::{PAUSE, one_key};
 use crate::base::pause::Pause;
+use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
 use crate::locks::servers::{PATIENCE, PATIENCE_MAX, within};
 use crate::locks::succession::{Record, Succession};
-use crate::locks::warnings::warn;
 use crate::locks::{Candidacy, Doing, Election, Identity, OBSERVER_TTL, Trouble};
 
 pub(super) struct EtcdElection {

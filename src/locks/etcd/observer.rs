@@ -14,7 +14,7 @@ use super::cluster::Cluster;
 use super::{PAUSE, created, oldest, one_key};
 use crate::base::Token;
 use crate::base::pause::Pause;
-use crate::locks::warnings::warn;
+use crate::clients::warnings::warn;
 
 pub(super) struct EtcdObserver {
     etcd: Cluster,

@@ -2,8 +2,8 @@
 
 use etcd_client::Client;
 
-use super::super::warnings::{warn, warn_if_old};
 use crate::clients::versions::ServerVersion;
+use crate::clients::warnings::{warn, warn_if_old};
 
 /// Asks one member. Some versions tell their status only to `root`.
 pub(super) async fn check(mut client: Client, endpoint: String) {

@@ -12,8 +12,8 @@ use super::api::{Api, Event, Watch, WatchError};
 use super::record::Record;
 use super::term::STEPS_MAX;
 use super::url_error::KubernetesUrlError;
+use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
-use crate::locks::warnings::warn;
 use crate::locks::{Candidacy, Doing, Election, Identity, Trouble};
 
 struct LeaseElection {

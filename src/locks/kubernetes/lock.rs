@@ -16,10 +16,10 @@ use super::url_error::KubernetesUrlError;
 use super::waiting::{Waiting, patience, seems_renewed};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::PATIENCE;
-use crate::locks::warnings::warn;
 use crate::locks::{ASK_AGAIN, LockClient, Number, Taken, Trouble, owner, random_id};
 
 pub(super) struct LeaseLock {

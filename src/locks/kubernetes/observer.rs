@@ -11,9 +11,9 @@ use super::term::{Term, free_at, state_of};
 use super::url_error::KubernetesUrlError;
 use crate::base::Token;
 use crate::base::clock::boot_now;
+use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::QUIET_MAX;
-use crate::locks::warnings::warn;
 use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
 
 pub(super) struct LeaseObserver {

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::client::Client;
 use super::connection::Connection;
 use crate::clients::versions::ServerVersion;
-use crate::locks::warnings::ask_version_once;
+use crate::clients::warnings::ask_version_once;
 use crate::net::HttpClient;
 
 /// It doesn't wait for the server.

@@ -19,11 +19,11 @@ use super::settings::{Place, Settings};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::versions::ServerVersion;
+use crate::clients::warnings::{warn, warn_if_old};
 use crate::locks::observer::{LockState, replica};
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::within;
 use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, loses_numbers, lost};
-use crate::locks::warnings::{warn, warn_if_old};
 use crate::locks::{Number, Taken, Trouble};
 
 /// One host of a lock's URL.

@@ -11,8 +11,8 @@ use super::target::{Access, Login};
 use crate::clients::redis::replies::info_fields;
 use crate::clients::redis::{Connection, NoReply};
 use crate::clients::versions::ServerVersion;
+use crate::clients::warnings::warn_if_old;
 use crate::locks::Trouble;
-use crate::locks::warnings::warn_if_old;
 use crate::net::{ClientTls, Stream, TlsFailure, dial};
 use crate::wire::resp::Value;
 

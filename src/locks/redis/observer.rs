@@ -21,9 +21,9 @@ use super::settings::Risks;
 use super::target::Target;
 use super::url_error::RedisUrlError;
 use super::{Servers, hedge_delay};
+use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
 use crate::locks::observer::{LockState, Observer, replica};
-use crate::locks::warnings::warn;
 use crate::locks::{Doing, Number, OBSERVER_TTL, Trouble};
 use crate::wire::resp::Value;
 

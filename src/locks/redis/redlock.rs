@@ -16,8 +16,8 @@ use super::keys::{Locker, Owner, Reply, Script};
 use super::primary::Primary;
 use super::target::Target;
 use crate::base::Moment;
+use crate::clients::warnings::warn;
 use crate::locks::Trouble;
-use crate::locks::warnings::warn;
 
 pub(super) struct Redlock {
     pub(super) servers: Vec<Arc<Mutex<Primary>>>,

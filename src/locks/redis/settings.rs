@@ -3,7 +3,7 @@
 
 use super::link::Info;
 use super::node::Node;
-use crate::locks::warnings::warn;
+use crate::clients::warnings::warn;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Risks {

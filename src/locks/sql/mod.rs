@@ -22,9 +22,9 @@ pub(super) use self::primary::Members;
 use super::observer::{LockState, Observer};
 use super::obstacle::{Obstacle, Progress};
 use super::servers::{PATIENCE, within};
-use super::warnings::warn;
 use super::{ASK_AGAIN, Doing, LockClient, Number, Taken, Trouble};
 use crate::base::Moment;
+use crate::clients::warnings::warn;
 
 /// One host of a URL, and the login there.
 pub(super) trait Member {

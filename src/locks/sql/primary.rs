@@ -8,9 +8,9 @@ use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{Member, Role, Session};
+use crate::clients::warnings::warn;
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
-use crate::locks::warnings::warn;
 
 /// The hosts of a URL, in its order.
 pub(in crate::locks) struct Members<M> {

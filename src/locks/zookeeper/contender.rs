@@ -14,7 +14,7 @@ use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, folder};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::locks::warnings::warn;
+use crate::clients::warnings::warn;
 use crate::locks::{Trouble, owner};
 
 pub(super) struct Contender {

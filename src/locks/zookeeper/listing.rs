@@ -8,8 +8,8 @@ use zookeeper_client::{Client, Error, Stat};
 
 use super::queue::split;
 use super::trouble_of;
+use crate::clients::warnings::warn;
 use crate::locks::succession::Record;
-use crate::locks::warnings::warn;
 
 #[derive(Default, Debug)]
 pub(super) struct Listing {

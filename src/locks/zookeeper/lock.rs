@@ -10,9 +10,9 @@ use super::link::Link;
 use super::queue::{Kind, MARKERS, Queue, Turn};
 use super::session::Session;
 use crate::base::Moment;
+use crate::clients::warnings::warn;
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::PATIENCE;
-use crate::locks::warnings::warn;
 use crate::locks::{ASK_AGAIN, LockClient, LockState, Number, Taken, Trouble};
 
 pub(super) struct ZookeeperLock {

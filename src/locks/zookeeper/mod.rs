@@ -31,9 +31,9 @@ use self::lock::ZookeeperLock;
 use self::observer::ZookeeperObserver;
 use super::barrier::Barrier;
 use super::naming::Naming;
-use super::warnings::warn;
 use super::{Service, Trouble};
 use crate::base::TokenFormat;
+use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
 
 pub(super) const SERVICE: Service = Service {

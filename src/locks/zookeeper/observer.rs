@@ -12,8 +12,8 @@ use super::queue::{Other, Queue, locks_around};
 use super::session::{Pace, Session, Sessions};
 use super::{Ensemble, trouble_of};
 use crate::base::{Moment, Token};
+use crate::clients::warnings::warn;
 use crate::locks::observer::QUIET_MAX;
-use crate::locks::warnings::warn;
 use crate::locks::{Changes, Doing, LockState, Observer, Trouble};
 
 pub(super) struct ZookeeperObserver {

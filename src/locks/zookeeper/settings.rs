@@ -9,8 +9,8 @@ use tokio::net::TcpStream;
 
 use super::Ensemble;
 use super::link::{Layout, Link, SHORT_SESSION};
+use crate::clients::warnings::warn;
 use crate::locks::servers::{PATIENCE, within};
-use crate::locks::warnings::warn;
 
 /// Returns at once. The warnings come when the server has answered.
 pub(super) fn check(ensemble: &Ensemble, link: &Link) {

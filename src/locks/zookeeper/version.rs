@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::clients::versions::ServerVersion;
-use crate::locks::warnings::ask_version_once;
+use crate::clients::warnings::ask_version_once;
 
 pub(super) fn check(address: SocketAddr) {
     ask_version_once(&address.to_string(), || ask(address));

@@ -9,7 +9,7 @@ use super::failure::Failure;
 use super::settings::DEADLINE;
 use crate::base::pause::Pause;
 use crate::clients::versions::ServerVersion;
-use crate::locks::warnings::warn_if_old;
+use crate::clients::warnings::warn_if_old;
 
 /// Asks a member for its version until it answers, and warns if that version has the fault.
 pub(super) async fn check(cluster: Arc<Cluster>, at: usize) {

@@ -7,8 +7,8 @@ use parking_lot::Mutex;
 
 use crate::clients::redis::replies::info_fields;
 use crate::clients::versions::ServerVersion;
+use crate::clients::warnings::warn_if_peer_is_old;
 use crate::config::Cover;
-use crate::locks::warnings::warn_if_peer_is_old;
 use crate::protocols::redis::proof::identity::{CLIENT_ID, SessionId, client_address, client_id};
 use crate::protocols::redis::proof::parts::other_product;
 use crate::protocols::redis::proof::{Rights, SHARED, Surveyed};
