@@ -54,6 +54,8 @@ pub struct Frame {
 }
 
 const HEAD_BYTES_MAX: usize = 64;
+/// So much of an error is enough for [`Frame::breaks_off`].
+const ERROR_BYTES_MAX: usize = 256;
 /// Replies of Redis are never nested so deep, not even those of scripts: Lua's stack ends after 8000.
 const DEPTH_MAX: usize = 10_000;
 
@@ -132,7 +134,11 @@ impl Replies {
         let end = memchr::memchr(b'\n', bytes);
         let taken = end.map_or(bytes.len(), |end| end + 1);
         let text = &bytes[..end.unwrap_or(taken)];
-        let room = NUMBER_BYTES_MAX + 2 - self.line.len().min(NUMBER_BYTES_MAX + 2);
+        let kept_max = match kind {
+            b'-' => ERROR_BYTES_MAX,
+            _ => NUMBER_BYTES_MAX + 2,
+        };
+        let room = kept_max.saturating_sub(self.line.len());
         self.line.extend_from_slice(&text[..text.len().min(room)]);
         if let Some(last) = text.last() {
             self.cr = *last == b'\r';
@@ -288,7 +294,12 @@ impl Frame {
 
     /// Whether this is the text of such an error. The second one comes in a script or a transaction.
     pub(crate) fn breaks_off(error: &[u8]) -> bool {
-        error.starts_with(b"UNBLOCKED ") || error.starts_with(b"ERR Blocking module command")
+        const OF_MODULE: &[u8] = b"ERR Blocking module command";
+        // Redis 6 puts the script's name and line before the error.
+        let is_wrapped = || {
+            error.starts_with(b"ERR Error running script") && memchr::memmem::find(error, OF_MODULE).is_some()
+        };
+        error.starts_with(b"UNBLOCKED ") || error.starts_with(OF_MODULE) || is_wrapped()
     }
 
     /// Whether the server has sent it without a command.
