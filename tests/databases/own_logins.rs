@@ -73,6 +73,19 @@ fn account_with_an_unknown_plugin_gets_an_error_with_its_cure() {
     fails(job(&lock, &gate, "me", "true"), cure);
 }
 
+#[test]
+fn account_with_two_plugins_gets_an_error_for_the_password_of_the_second() {
+    let plugins =
+        format!("ed25519 USING PASSWORD('first') OR mysql_native_password USING PASSWORD('{PASSWORD}')");
+    let server = mariadb_with_plugins(&format!("CREATE USER two IDENTIFIED VIA {plugins};\n"));
+    let gate = database("mysql").start(server.port);
+    let lock = format!("mysql://two@127.0.0.1:{}/app", server.port);
+    fails(
+        job(&lock, &gate, "me", "true"),
+        "the account's first plugin refuses the password",
+    );
+}
+
 fn mariadb_with_plugins(sql: &str) -> Service {
     const FOLDER: &str = concat!("--plugin-dir=", env!("CARGO_TARGET_TMPDIR"), "/mariadb-plugins");
     installed(concat!(

@@ -7,12 +7,12 @@
 use std::io;
 
 use futures_util::FutureExt;
-use mysql_async::{Conn, DriverError, Error, Opts, OptsBuilder, SslOpts};
+use mysql_async::{Conn, DriverError, Error, Opts, OptsBuilder, ServerError, SslOpts};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixListener};
 
 use super::password::{encrypt, mixed};
-use super::{TlsNeed, UnknownPlugin};
+use super::{LOGIN_DENIED, TlsNeed, UnknownPlugin};
 use crate::base::Buf;
 use crate::net::{Check, Checked, ClientTls, Contents, Duplex, Like, Stream};
 use crate::wire::conversation::Conversation;
@@ -84,6 +84,7 @@ async fn relay(mut library: Side, mut server: Side, options: &Opts, need: TlsNee
         shift: u8::from(tls.is_some()),
         nonce: greeting.nonce().to_vec(),
         takes_clear_text: tls.is_some() || options.socket().is_some(),
+        has_switched: false,
     };
     if let Some(tls) = tls {
         let request = login.get_mut(..TLS_REQUEST).ok_or_else(not_mysql)?;
@@ -104,6 +105,7 @@ struct PasswordCheck {
     shift: u8,
     nonce: Vec<u8>,
     takes_clear_text: bool,
+    has_switched: bool,
 }
 
 impl PasswordCheck {
@@ -136,6 +138,14 @@ impl PasswordCheck {
 
     /// The server names another plugin.
     fn switch(&mut self, payload: &mut Vec<u8>) -> Result<(), Error> {
+        // The library follows only one switch. MariaDB makes another one after the first plugin has refused.
+        if std::mem::replace(&mut self.has_switched, true) {
+            return Err(Error::Server(ServerError {
+                code: LOGIN_DENIED,
+                message: FIRST_PLUGIN_REFUSES.to_owned(),
+                state: "28000".to_owned(),
+            }));
+        }
         let name = payload[1..].split(|byte| *byte == 0).next().unwrap_or_default();
         match name {
             b"mysql_native_password" | b"caching_sha2_password" => {}
@@ -292,3 +302,5 @@ const TLS_REQUEST: usize = 32;
 const ASKS_FOR_TLS: u8 = 0x08;
 /// `CLIENT_PROTOCOL_41`, in the same byte.
 const PROTOCOL_41: u8 = 0x02;
+const FIRST_PLUGIN_REFUSES: &str =
+    "the account's first plugin refuses the password, and fencegate tries no second one";
