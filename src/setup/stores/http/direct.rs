@@ -134,8 +134,8 @@ impl<'p> Upload<'p> {
             }
             (401 | 403, None | Some("AccessDenied" | "AllAccessDisabled")) => Verdict::Closed(text),
             (status, None) if UNKNOWN_REQUEST.contains(&status) => Verdict::Unknown(format!(
-                "{text}. Name a folder or a bucket that exists. If the store takes no files, it may still be open for other \
-                 writes, so lock it down by address"
+                "{text}. If the store takes no plain files, as an API or Subversion, it may still be open for other writes, so \
+                 lock it down by address. Otherwise name a folder or a bucket that exists"
             )),
             (404 | 409, _) => Verdict::Unknown(format!("{text}. Name a folder or a bucket that exists")),
             _ => Verdict::Unknown(text),
