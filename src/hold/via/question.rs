@@ -236,7 +236,9 @@ impl<'q> Question<'q> {
             self.name
         };
         let question = format!("{WRITE}{}", login.user.unwrap_or_default());
-        let asking = mysql_greeting::ask(gate, (NOBODY, database), &question);
+        // If the login reaches a server, it fails there. `connection_control` delays a name longer after each failure.
+        let user = format!("{NOBODY}_{:08x}", getrandom::u32().unwrap_or_default());
+        let asking = mysql_greeting::ask(gate, (&user, database), &question);
         let error = asking.await.map_err(ClientError::at_connect)?;
         match Refusal::in_sql_error(&error) {
             Some(refusal) => Err(ClientError::Refused(refusal)),
