@@ -119,6 +119,27 @@ fn the_present_holder_waits_under_each_name_that_an_old_write_may_have() {
 }
 
 #[test]
+fn an_old_write_counts_through_two_renames_that_keep_no_old_names() {
+    let (stub, mut gate) = start_with(setup());
+    let old = put("/a/k", 33).field("x-stub-hold", "old").spawn(gate.port);
+    stub.wait_for_head(33);
+    for (reloads, name) in [(1, "first/"), (2, "second/")] {
+        gate.setup.rules = RULE.replace("bucket/{", &format!("{name}{{"));
+        assert_eq!(gate.command("check").0, Some(0));
+        let head = "POST /api/v1/config/reload HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: application/json";
+        let mut operator = Conn::open(gate.admin);
+        operator.send(format!(
+            "{head}\r\nContent-Length: 25\r\n\r\n{{\"forget_old_names\":true}}"
+        ));
+        wait_until("the reload", || gate.log().matches(RELOADED).count() == reloads);
+    }
+    raise_waits(&gate, "second/a", 34);
+    stub.release("old");
+    old.join().unwrap().unwrap().is_ok();
+    gate.raise("second/a", 34);
+}
+
+#[test]
 fn a_reload_fails_while_an_old_write_has_not_settled_and_says_that_the_new_file_is_in_use() {
     let (_stub, mut gate) = start_with(setup());
     gate.send(put("/a/k", 33).field("x-stub-drop", "never"))

@@ -10,7 +10,7 @@
 
 mod link;
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Sender};
@@ -40,6 +40,8 @@ pub(super) struct RenameHolds {
 struct Holds {
     /// Each with the highest token that need not wait.
     names: Vec<(NewName, Option<Token>)>,
+    /// The fences that have the old writes.
+    linked: HashSet<Key>,
     /// False while the old writes are searched for. That can take seconds, so only raises wait meanwhile.
     is_linked: bool,
     /// The resources that were told to wait.
@@ -96,6 +98,12 @@ impl RenameHolds {
         is_held
     }
 
+    /// The fences whose writes some reload still waits for.
+    fn linked(&self) -> HashSet<Key> {
+        let all = self.all.lock();
+        all.iter().flat_map(|holds| holds.lock().linked.clone()).collect()
+    }
+
     fn change(&self, edit: impl FnOnce(&mut Vec<Arc<Mutex<Holds>>>)) {
         let mut all = self.all.lock();
         edit(&mut all);
@@ -147,6 +155,7 @@ impl Linking {
             let has_old_work = has_old_work();
             let held = self.holds.lock().held.clone();
             links.retain_mut(|link| link.look(has_old_work, &held));
+            self.holds.lock().linked = links.iter().map(Link::old_key).collect();
             self.hold(links.iter().map(Link::hold).collect());
             if let Some(linked) = linked.take() {
                 let _nobody_waits = linked.send(());
@@ -161,14 +170,18 @@ impl Linking {
     fn links(&self) -> Vec<Link<'_>> {
         let mut unsettled = self.unsettled_fences();
         let are_named = self.find_names(&mut unsettled).is_ok();
+        let renamed_before = self.keeper.renames.linked();
         let mut links = Vec::new();
-        for (key, name) in unsettled {
+        for (key, mut name) in unsettled {
             let Some(fence) = self.keeper.fences.at(key) else {
                 continue;
             };
+            // The rules that this reload replaces have given such writes yet another name.
+            let is_renamed = renamed_before.contains(&key);
+            name.take_if(|_| is_renamed);
             let may_fit = |rename: &&Rename| match &name {
                 Some(name) => rename.from.pattern.fits(name),
-                None => !are_named || fence.door.is_bare(),
+                None => is_renamed || !are_named || fence.door.is_bare(),
             };
             let fitting = self.renames.iter().filter(may_fit);
             links.extend(fitting.map(|rename| Link::new(&self.keeper, fence.clone(), name.as_ref(), rename)));

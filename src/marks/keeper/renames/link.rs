@@ -6,7 +6,7 @@ use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
 use crate::base::{Token, TokenFormat};
-use crate::decide::fence::Door;
+use crate::decide::fence::{Door, Key};
 use crate::decide::rules::{NamePattern, Rename};
 use crate::marks::keeper::active::{ActiveFence, WaiterKind};
 use crate::marks::keeper::joining::MarkFetch;
@@ -96,6 +96,10 @@ impl<'k> Link<'k> {
     /// The requests that have to wait: those of this name, above this token.
     pub(super) fn hold(&self) -> (NewName, Option<Token>) {
         (self.new_name.clone(), self.token)
+    }
+
+    pub(super) fn old_key(&self) -> Key {
+        self.old.key()
     }
 
     fn join(&self) {
