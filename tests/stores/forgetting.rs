@@ -1,6 +1,7 @@
 //! `forget_after`: marks go from each kind of store, and their floor keeps refusing what they have refused.
 
 use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -220,6 +221,7 @@ fn a_first_token_far_beyond_max_step_keeps_its_mark_and_lifts_no_floor() {
         gate.wait_for_log("a mark is kept past forget_after");
         gate.send(put("/a/x", 5000)).is_ok();
         wait_until_only(&gate, &["bucket/wrong"]);
+        gate.send(put("/wrong/x", HUGE + 1)).is_ok();
         assert_eq!(gate.stop(), Some(0));
         gate.start();
         wait_until_active(&gate);
@@ -238,6 +240,11 @@ fn a_first_token_far_beyond_max_step_keeps_its_mark_and_lifts_no_floor() {
         ];
         run_ok(&gate, &cure);
         wait_until_only(&gate, &[]);
+        for token in [5200, 5300, 5400] {
+            gate.send(put("/long/x", token)).is_ok();
+        }
+        wait_until_only(&gate, &[]);
+        gate.send(put("/c/x", 5401)).is_ok();
     }
 }
 
@@ -311,6 +318,8 @@ fn no_write_goes_backwards_while_marks_come_and_go() {
         let mut token = 10;
         while gate.metric("fencegate_forgotten_marks_total", &[]) < rounds {
             token += 2;
+            // A mark goes only after about 50 ms without a use, so the pauses must reach that on a fast disk too.
+            std::thread::sleep(Duration::from_millis(token % 32));
             let target = format!("/{}/x", token % 3);
             let writes = [token - 7, token, token - 1].map(|token| put(&target, token).spawn(port));
             for write in writes {

@@ -2,6 +2,9 @@
 //! such a mark lifted the floor, one wrong token would shut out all new resources. So a floor rises in steps of
 //! `max_step` too, and a mark beyond that stays.
 
+use std::cmp::min_by_key;
+use std::collections::BTreeSet;
+
 use super::{Floors, Mark};
 use crate::base::{Token, TokenFormat};
 use crate::decide::rules::{Expiry, NamePattern};
@@ -13,8 +16,10 @@ pub(crate) struct FloorLimit {
     format: TokenFormat,
     max_step: u64,
     /// `None` also after a reset to 0, which says nothing of the lock service's tokens.
-    floor: Option<Token>,
-    idle: Vec<Token>,
+    floor: Option<Mark>,
+    /// The highest idle mark that requests may have brought from the floor in steps.
+    climbed: Option<Token>,
+    idle: BTreeSet<Token>,
     /// The resource with the highest of them.
     highest: (Token, String),
     latest: LatestMarks,
@@ -29,8 +34,8 @@ impl FloorLimit {
         let mut limits: Vec<FloorLimit> = Vec::new();
         for (name, token, expiry) in idle {
             let Some(max_step) = expiry.max_step else { continue };
-            let floor = floors.over(name, expiry.format).map(|floor| floor.mark.token);
-            let floor = floor.filter(|floor| *floor > Token(0));
+            let floor = floors.over(name, expiry.format).map(|floor| floor.mark);
+            let floor = floor.filter(|floor| floor.token > Token(0));
             match limits.iter_mut().find(|limit| limit.counts_for(&expiry)) {
                 Some(limit) => limit.add(name, token, floor),
                 None => limits.push(FloorLimit {
@@ -38,7 +43,8 @@ impl FloorLimit {
                     format: expiry.format,
                     max_step,
                     floor,
-                    idle: vec![token],
+                    climbed: None,
+                    idle: BTreeSet::from([token]),
                     highest: (token, name.to_owned()),
                     latest: LatestMarks::default(),
                 }),
@@ -47,9 +53,9 @@ impl FloorLimit {
         limits
     }
 
-    fn add(&mut self, name: &str, token: Token, floor: Option<Token>) {
-        self.floor = self.floor.min(floor);
-        self.idle.push(token);
+    fn add(&mut self, name: &str, token: Token, floor: Option<Mark>) {
+        self.floor = min_by_key(self.floor, floor, |floor| floor.map(|floor| floor.token));
+        self.idle.insert(token);
         if token > self.highest.0 {
             self.highest = (token, name.to_owned());
         }
@@ -59,28 +65,43 @@ impl FloorLimit {
         (expiry.pattern, expiry.format, expiry.max_step) == (&self.pattern, self.format, Some(self.max_step))
     }
 
-    /// If there is no floor yet: the prefix of the marks that [`FloorLimit::compare_with`] has to get.
+    /// Unless the floor alone lets all go: the prefix of the marks that [`FloorLimit::compare_with`] has to get.
     pub(crate) fn prefix_to_read(&self) -> Option<String> {
-        self.floor.is_none().then(|| self.pattern.prefix().to_owned())
+        (self.reached() < Some(self.highest.0)).then(|| self.pattern.prefix().to_owned())
     }
 
     pub(crate) fn compare_with(&mut self, name: &str, mark: Mark) {
-        if mark.format.same_kind(self.format) && self.pattern.fits(name) {
-            self.latest.note(mark);
+        if !mark.format.same_kind(self.format) || !self.pattern.fits(name) {
+            return;
+        }
+        self.latest.note(mark);
+        let may_have_climbed = |floor: Mark| {
+            floor.raised_at_ms < mark.raised_at_ms && !is_far(mark.token, floor.token, self.max_step)
+        };
+        if self.floor.is_some_and(may_have_climbed) && self.idle.contains(&mark.token) {
+            self.climbed = self.climbed.max(Some(mark.token));
         }
     }
 
     /// The highest token that may go. It warns if a mark stays.
     pub(crate) fn highest_to_forget(&self) -> Option<Token> {
-        let reached = match self.floor {
-            Some(floor) => next_floor(floor, &self.idle, self.max_step),
-            None => self.latest.first_floor(&self.idle, self.max_step),
-        };
+        let reached = self.reached();
         let (token, resource) = &self.highest;
         if reached < Some(*token) {
             paced!(warn, resource, token = %self.format.show(*token), max_step = self.max_step, "{KEPT}");
         }
         reached
+    }
+
+    fn reached(&self) -> Option<Token> {
+        match self.floor {
+            Some(floor) => next_floor(
+                self.climbed.unwrap_or(floor.token).max(floor.token),
+                &self.idle,
+                self.max_step,
+            ),
+            None => self.latest.first_floor(&self.idle, self.max_step),
+        }
     }
 }
 
@@ -100,12 +121,13 @@ impl LatestMarks {
     }
 
     /// The highest of the `idle` tokens that may become the first floor.
-    fn first_floor(&self, idle: &[Token], max_step: u64) -> Option<Token> {
+    fn first_floor(&self, idle: &BTreeSet<Token>, max_step: u64) -> Option<Token> {
         let mut tokens: Vec<Token> = self.0.iter().map(|mark| mark.token).collect();
         tokens.sort_unstable();
         let usual = match tokens[..] {
             [] => return None,
-            [only] if only.0 >= LONE_STEPS_MAX * u128::from(max_step) => return None,
+            // Nothing can confirm the only mark. It goes if it is so low that its counter has just begun.
+            [only] if is_far(only, Token(0), max_step) => return None,
             _ => tokens[(tokens.len() - 1) / 2],
         };
         // Tokens that are more than `max_step` above the floor are refused too.
@@ -114,11 +136,9 @@ impl LatestMarks {
 }
 
 /// The highest of the `idle` tokens that the floor can reach in steps of `max_step`.
-fn next_floor(floor: Token, idle: &[Token], max_step: u64) -> Option<Token> {
-    let mut idle = idle.to_vec();
-    idle.sort_unstable();
+fn next_floor(floor: Token, idle: &BTreeSet<Token>, max_step: u64) -> Option<Token> {
     let mut reached = None;
-    for token in idle {
+    for &token in idle {
         if !is_in_reach(token, reached.unwrap_or(floor).max(floor), max_step) {
             break;
         }
@@ -131,27 +151,30 @@ fn is_in_reach(token: Token, from: Token, max_step: u64) -> bool {
     token.0.saturating_sub(from.0) <= u128::from(max_step)
 }
 
+fn is_far(token: Token, from: Token, max_step: u64) -> bool {
+    token.0.saturating_sub(from.0) >= FAR_STEPS * u128::from(max_step)
+}
+
 const KEPT: &str = "a mark is kept past forget_after, because it is further than max_step from the floor or the other marks, \
     and as a floor it would shut out new resources. If its token is wrong, correct it with `fencegate fences reset`. If \
     all tokens have jumped, use `fencegate fences reset-floor`";
 const LATEST: usize = 9;
-/// Nothing can confirm the only mark. It goes if it is so low that its counter has just begun.
-const LONE_STEPS_MAX: u128 = 100;
+const FAR_STEPS: u128 = 100;
 
 #[cfg(test)]
 mod tests {
-    use super::{LatestMarks, Mark, Token, TokenFormat, next_floor};
+    use super::{BTreeSet, LatestMarks, Mark, Token, TokenFormat, next_floor};
 
     const HUGE: u128 = 1 << 60;
 
-    fn tokens(all: &[u128]) -> Vec<Token> {
+    fn tokens(all: &[u128]) -> BTreeSet<Token> {
         all.iter().copied().map(Token).collect()
     }
 
     /// `marks` are in the order of their raises.
     fn first(marks: &[u128], idle: &[u128]) -> Option<u128> {
         let mut latest = LatestMarks::default();
-        for (raised_at_ms, token) in (0..).zip(tokens(marks)) {
+        for (raised_at_ms, token) in (0..).zip(marks.iter().copied().map(Token)) {
             latest.note(Mark {
                 token,
                 format: TokenFormat::Integer,
