@@ -73,6 +73,21 @@ fn commands_and_transactions_that_are_larger_than_the_budget_take_turns() {
 }
 
 #[test]
+fn a_large_command_goes_on_while_an_earlier_reply_is_unread() {
+    let (server, gate) = with_budget("1MiB");
+    let (command, mut client) = (mset(15 * MIB), Client::holder(&gate, 5));
+    client.send_bytes(&command);
+    assert_eq!(client.reply(), "+OK");
+    // So the reply comes in the middle of the command.
+    assert_eq!(server.client().ask("CLIENT PAUSE 1000"), "+OK");
+    client.send_bytes(&[b"GET orders:1\r\n", &command[..MIB]].concat());
+    thread::sleep(Duration::from_secs(2));
+    client.send_bytes(&command[MIB..]);
+    assert!(client.reply().len() >= 15 * MIB);
+    assert_eq!(client.reply(), "+OK");
+}
+
+#[test]
 fn a_stalled_client_loses_its_memory_only_when_others_need_it() {
     let (server, gate) = with_budget("1MiB");
     let command = mset(4 * MIB);

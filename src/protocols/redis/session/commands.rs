@@ -1,7 +1,7 @@
 //! Takes the client's commands: decides about each one, and then sends or answers it.
 
 use super::backend::{catch_up, reach, table};
-use super::client::{Disposition, Progress, ReceivedCommand};
+use super::client::{Disposition, Intake, Progress, ReceivedCommand};
 use super::decision::{Decided, Decision, NotSent};
 use super::fast_path::FastPath;
 use super::judge::Judge;
@@ -187,7 +187,7 @@ pub(super) fn may_take(relay: &Relay<'_>) -> bool {
 fn may_take_rest(relay: &Relay<'_>) -> bool {
     !relay.is_ending
         && !relay.client.is_gone
-        && relay.client.takes_replies()
+        && (relay.client.takes_replies() || relay.intake() == Intake::LargeCommand)
         && !relay.pending.is_full()
         && relay.server.room() > 0
 }

@@ -28,6 +28,17 @@ pub(super) struct Backlog {
     eviction: Option<Eviction>,
 }
 
+/// What the session takes from a client that has stopped reading.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::protocols::redis::session) enum Intake {
+    /// Nothing, until the client reads again.
+    Paused,
+    /// The rest of a large command.
+    LargeCommand,
+    /// Nothing any more, so the commands are thrown away.
+    Ended,
+}
+
 /// How far the refusal of an evicted client has come.
 #[derive(Clone, Copy)]
 pub struct Eviction {
@@ -55,15 +66,21 @@ enum Next {
 }
 
 impl Client {
-    /// Fills the backlog, if the client has stopped reading. With `is_ending`, its commands are thrown away. True if the
-    /// client counts as gone from now on.
+    /// Whether there is work for [`Client::tend_backlog`].
     #[inline]
-    pub fn read_ahead(&mut self, limit: usize, is_ending: bool) -> bool {
-        (!self.takes_replies() || self.input.backlog.is_some()) && self.tend_backlog(limit, is_ending)
+    pub fn may_need_backlog(&self) -> bool {
+        !self.takes_replies() || self.input.backlog.is_some()
     }
 
+    /// Fills the backlog, if the client has stopped reading. True if the client counts as gone from now on.
     #[cold]
-    fn tend_backlog(&mut self, limit: usize, is_ending: bool) -> bool {
+    pub(in crate::protocols::redis::session) fn tend_backlog(
+        &mut self,
+        limit: usize,
+        intake: Intake,
+    ) -> bool {
+        let is_ending = intake == Intake::Ended;
+        let may_fill = intake != Intake::LargeCommand && !self.input.has_ended;
         let is_stalled = !self.takes_replies();
         let backlog = self.input.backlog.get_or_insert_with(|| Box::new(Backlog::new()));
         if is_ending {
@@ -71,7 +88,7 @@ impl Client {
         }
         let next = match backlog.is_evicted() {
             true => backlog.await_reader(&self.stream, is_stalled),
-            false if is_stalled && !self.input.has_ended => backlog.fill(&mut self.stream, limit, is_ending),
+            false if is_stalled && may_fill => backlog.fill(&mut self.stream, limit, is_ending),
             false if backlog.is_empty() => {
                 self.input.backlog = None;
                 return false;

@@ -17,6 +17,7 @@ use smallvec::SmallVec;
 
 use self::backlog::Backlog;
 pub use self::backlog::Eviction;
+pub(super) use self::backlog::Intake;
 pub use self::elements::OwnElements;
 use self::late::LateReplies;
 pub use self::profile::{Profile, Transaction};

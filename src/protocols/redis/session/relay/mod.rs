@@ -167,8 +167,10 @@ impl<'a> Relay<'a> {
         if self.client.reservation.is_some() {
             self.tend_reservation();
         }
-        let budget = self.env.gate.listener.added.max_pipeline_bytes;
-        moved |= self.client.read_ahead(budget, self.is_ending);
+        if self.client.may_need_backlog() {
+            let budget = self.env.gate.listener.added.max_pipeline_bytes;
+            moved |= self.client.tend_backlog(budget, self.intake());
+        }
         if let Some(spare) = self.server.spare {
             self.release_spare(spare)?;
         }

@@ -2,6 +2,7 @@
 
 use super::Relay;
 use crate::protocols::redis::session::End;
+use crate::protocols::redis::session::client::Intake;
 use crate::protocols::redis::session::reservation::{OWN_BYTES, Reservation};
 
 impl Relay<'_> {
@@ -29,6 +30,21 @@ impl Relay<'_> {
         }
         self.client.reservation = Some(own);
         Ok(())
+    }
+
+    /// A large command goes on although earlier replies are unread. Otherwise it would keep its reservation, and its
+    /// rest would fill the backlog too.
+    #[cold]
+    pub(in crate::protocols::redis::session) fn intake(&self) -> Intake {
+        let needs_replies = self.pending.is_full()
+            || self.pending.ends_with_barrier()
+            || self.waits_for_multi()
+            || self.waits_for_new_rules();
+        match self.client.input.held() > OWN_BYTES && !needs_replies {
+            _ if self.is_ending => Intake::Ended,
+            true => Intake::LargeCommand,
+            false => Intake::Paused,
+        }
     }
 
     /// Gives back what is not needed any more, and notes whether the client has stalled.
