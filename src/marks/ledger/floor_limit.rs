@@ -105,12 +105,18 @@ impl FloorLimit {
     }
 }
 
-/// The latest marks below one floor. Most of them show where the lock service's tokens are now.
+/// The latest marks below one floor. Most of them show where the lock service's tokens are now. One
+/// holder can write many resources, so each token counts once.
 #[derive(Default, Debug)]
 struct LatestMarks(Vec<Mark>);
 
 impl LatestMarks {
     fn note(&mut self, mark: Mark) {
+        self.0
+            .retain(|other| other.token != mark.token || other.raised_at_ms > mark.raised_at_ms);
+        if self.0.iter().any(|other| other.token == mark.token) {
+            return;
+        }
         let at = self
             .0
             .partition_point(|other| other.raised_at_ms > mark.raised_at_ms);
@@ -130,8 +136,9 @@ impl LatestMarks {
             [only] if is_far(only, Token(0), max_step) => return None,
             _ => tokens[(tokens.len() - 1) / 2],
         };
-        // Tokens that are more than `max_step` above the floor are refused too.
-        next_floor(usual, idle, max_step).filter(|floor| is_in_reach(usual, *floor, max_step))
+        // A higher mark may have grown in steps. New resources then begin there too, and a low floor would refuse them.
+        let highest_valid = *tokens.iter().rfind(|token| !is_far(**token, usual, max_step))?;
+        next_floor(usual, idle, max_step).filter(|floor| is_in_reach(highest_valid, *floor, max_step))
     }
 }
 
@@ -202,6 +209,20 @@ mod tests {
         );
         assert_eq!(first(&[1, 5000, 5001], &[1]), None);
         assert_eq!(first(&[1, 5000, 5001], &[1, 5000]), Some(5000));
+    }
+
+    #[test]
+    fn one_token_counts_once_also_on_many_resources() {
+        assert_eq!(first(&[HUGE, HUGE], &[HUGE]), None);
+        assert_eq!(first(&[5000, HUGE, HUGE, HUGE], &[5000, HUGE]), Some(5000));
+    }
+
+    #[test]
+    fn there_is_no_first_floor_far_below_a_mark_that_may_have_grown_in_steps() {
+        assert_eq!(first(&[100, 140], &[100, 140]), None);
+        assert_eq!(first(&[100, 140, 145], &[100, 140]), Some(140));
+        let marks: Vec<u128> = [140].into_iter().chain(100..109).collect();
+        assert_eq!(first(&marks, &marks), Some(108));
     }
 
     #[test]
