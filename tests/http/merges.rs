@@ -230,9 +230,13 @@ fn a_new_holder_at_another_gate_waits_too() {
     let [first, second] = &mut gates;
     merge(second);
     second.wait_for_log(WARNING_OF_ANOTHER_GATE);
+    second.raise("all", 33);
+    let uses = || etcd.control().count("/test/use:");
+    wait_until("only the use of the old name", || uses() == 1);
     first.setup.rules = merged();
     reload_by_signal(first);
-    second.raise("all", 33);
+    // Other gates wait only for a user of the resource.
+    wait_until("a use of the new name", || uses() == 2);
     raise_waits(&gates[1], "all", 34);
     stub.release("old");
     old.join().unwrap().unwrap().is_ok();
@@ -250,19 +254,29 @@ fn a_new_holder_waits_for_a_gate_that_has_died_with_the_old_names() {
     dying.raise("bucket/a", 33);
     dying.kill();
     gate.wait_for_log("another gate has not stopped cleanly");
-    merge(&mut gate);
+    gate.setup.rules = merged();
+    reload_by_signal(&gate);
     gate.wait_for_log(WARNING_OF_A_CRASH);
     raise_waits(&gate, "all", 34);
     gate.raise("not-renamed", 34);
 }
 
 #[test]
-fn a_merge_after_a_crash_warns_of_its_writes() {
-    let (_stub, mut gate) = start_with(setup());
-    gate.send(put("/a/k", 33)).is_ok();
-    gate.start();
-    merge(&mut gate);
-    gate.wait_for_log(WARNING_OF_A_CRASH);
+fn a_merge_after_a_crash_and_its_new_holders_wait_for_the_writes_of_that_run() {
+    for options in [&[][..], &["--forget-old-names"]] {
+        let (_stub, mut gate) = start_with(setup().settle_after("15s"));
+        gate.send(put("/a/k", 33)).is_ok();
+        gate.start();
+        gate.setup.rules = merged();
+        std::thread::scope(|scope| {
+            let reload = scope.spawn(|| gate.try_reload(options));
+            gate.wait_for_log(WARNING_OF_A_CRASH);
+            raise_waits(&gate, "all", 34);
+            assert!(!reload.is_finished());
+            assert!(reload.join().unwrap().status.success());
+        });
+        gate.raise("all", 34);
+    }
 }
 
 #[test]

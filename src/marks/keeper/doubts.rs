@@ -157,6 +157,11 @@ impl Doubts {
         self.new_names.store(Arc::new(names));
     }
 
+    pub(super) fn add_new_names(&self, names: impl Iterator<Item = NamePattern>) {
+        let all = names.chain(self.new_names.load().to_vec()).collect();
+        self.new_names.store(Arc::new(all));
+    }
+
     /// The resource's name in the run before, if that is known.
     pub(super) fn name_before<'r>(&self, resource: &'r str) -> Option<&'r str> {
         let is_new = self.new_names.load().iter().any(|names| names.fits(resource));

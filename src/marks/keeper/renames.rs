@@ -121,6 +121,11 @@ impl Keeper {
 impl Linking {
     /// Comes before the first request under the new rules.
     pub(crate) fn begin(keeper: Arc<Keeper>, renames: Vec<Rename>) -> Linking {
+        if keeper.doubts.has_unsettled_run() {
+            // Also if this reload forgets the old names.
+            let new_names = renames.iter().map(|rename| rename.to.pattern.clone());
+            keeper.doubts.add_new_names(new_names);
+        }
         let names = renames.iter().map(|rename| (NewName::of(rename, None), None));
         let holds = Arc::new(Mutex::new(Holds {
             names: names.collect(),
@@ -160,7 +165,7 @@ impl Linking {
             if let Some(linked) = linked.take() {
                 let _nobody_waits = linked.send(());
             }
-            if links.is_empty() {
+            if links.is_empty() && !self.keeper.doubts.has_unsettled_run() {
                 return;
             }
             thread::sleep(PERIOD);
