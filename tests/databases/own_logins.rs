@@ -8,6 +8,7 @@ use crate::harness::backends::installed;
 use crate::harness::gate::sessions::database;
 use crate::harness::gate::{Gate, Setup, program};
 use crate::harness::locks::{PASSWORD, Service, oracle_program};
+use crate::harness::programs::chosen_server;
 
 #[test]
 fn questions_of_hold_are_no_failed_logins_under_connection_control() {
@@ -118,17 +119,15 @@ fn account_with_two_plugins_gets_an_error_for_the_password_of_the_second() {
 }
 
 fn mariadb_with_plugins(sql: &str) -> Service {
-    const FOLDER: &str = concat!("--plugin-dir=", env!("CARGO_TARGET_TMPDIR"), "/mariadb-plugins");
-    installed(concat!(
-        env!("CARGO_TARGET_TMPDIR"),
-        "/mariadb-plugins/auth_pam_v1.so"
-    ));
-    let options = &[
-        FOLDER,
+    let usual = concat!(env!("CARGO_TARGET_TMPDIR"), "/mariadb-plugins");
+    let folder = chosen_server("mariadb-plugins").unwrap_or(usual.into());
+    installed(folder.join("auth_pam_v1.so").to_str().unwrap());
+    let options = vec![
+        &*format!("--plugin-dir={}", folder.display()).leak(),
         "--plugin-load-add=auth_ed25519.so",
         "--plugin-load-add=auth_pam_v1.so",
     ];
-    Service::mariadb_with(options, &[], sql)
+    Service::mariadb_with(options.leak(), &[], sql)
 }
 
 fn with_own_user(setup: Setup, user: &str) -> Setup {

@@ -79,7 +79,8 @@ fn pipeline_that_is_held_back_gets_the_answers_of_a_direct_one() {
             sync(),
         ],
         vec![wrong.clone(), query("SELECT 2"), query("SELECT 3"), sync()],
-        vec![one.clone(), query("SELECT 2"), query("SELECT 3"), sync(), sync()],
+        // PostgreSQL 18 has an internal error if a Sync follows these queries.
+        vec![one.clone(), query("SELECT 2"), query("SELECT 3")],
         vec![
             extended(""),
             extended("nonsense"),
