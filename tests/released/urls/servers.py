@@ -133,7 +133,9 @@ class Mysql(Stub):
         proof, rest = rest[1 : 1 + rest[0]], rest[1 + rest[0] :]
         database = rest.split(b"\0")[0].decode() if login[0] & 8 else ""
         password = "".join(f":{word}" for word in ["pw", "p/w", "variable", "filed"] if self.scrambled(word) == proof)
-        self.note(f"{user.decode()}{password}/{database}")
+        # Each question has a random end, which says nothing of the URL.
+        name = re.sub(r"(?<=^fencegate_question)_[0-9a-f]{8}$", "", user.decode())
+        self.note(f"{name}{password}/{database}")
         self.send(b"\xff\x15\x04#28000no")
 
     def scrambled(self, password):
