@@ -97,7 +97,7 @@ fn start_with_password(rules: &str, lines: &[&str]) -> (Server, Gate) {
 #[test]
 fn who_is_not_authenticated_can_not_make_the_gate_keep_much() {
     let (_server, gate) = start_with_password(RULES, &[]);
-    let before = gate.memory_kib("VmRSS:");
+    let before = gate.memory_kib("VmHWM:");
     for first in ["fence", "mset", "nosuch"] {
         let mut client = Client::of(gate.port);
         client.send_bytes(&unfinished_command(first));
