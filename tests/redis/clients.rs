@@ -63,6 +63,7 @@ fn a_stranger_gets_the_errors_of_redis_and_moves_no_mark() {
         }
         assert_eq!(fences(&gate)[0]["highest"], "5");
         assert_eq!(gate.metric("fencegate_failed_logins_total", &["wrong"]), 8.0);
+        gate.wait_for_log("drained_ms");
         assert!(
             gate.log()
                 .lines()
