@@ -106,16 +106,21 @@ fn the_long_suites_run_again_until_they_have_passed_with_this_program() {
 
 #[test]
 fn a_stopped_long_suite_ends_with_its_processes_and_counts_as_not_run() {
-    let checkout = Checkout::new();
-    checkout.write(".ci/long-suites", "slow sleep 600 & echo $! >pid; wait\n");
-    let mut long = checkout.command("exec .ci/long");
-    let mut long = long.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
-    wait_until("the suite", || checkout.read("pid").ends_with('\n'));
-    send_signal(long.id().cast_signed(), libc::SIGTERM);
-    assert!(!long.wait().unwrap().success());
-    wait_until("its end", || !is_alive(checkout.read("pid").trim()));
-    let table = checkout.run(".ci/long --table");
-    assert!(table.failed().out.contains("slow | not run"), "{table:?}");
+    // GNU's `timeout` acts like the second one if the signal comes just after it has started its command.
+    let passes_no_signal_on =
+        r#"timeout() { shift 3; exec setsid bash -c '"$@" & wait' - "$@"; }; export -f timeout;"#;
+    for timeout in ["", passes_no_signal_on] {
+        let checkout = Checkout::new();
+        checkout.write(".ci/long-suites", "slow sleep 600 & echo $! >pid; wait\n");
+        let mut long = checkout.command(&format!("{timeout} exec .ci/long"));
+        let mut long = long.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
+        wait_until("the suite", || checkout.read("pid").ends_with('\n'));
+        send_signal(long.id().cast_signed(), libc::SIGTERM);
+        assert!(!long.wait().unwrap().success());
+        wait_until("its end", || !is_alive(checkout.read("pid").trim()));
+        let table = checkout.run(".ci/long --table");
+        assert!(table.failed().out.contains("slow | not run"), "{table:?}");
+    }
 }
 
 #[test]
