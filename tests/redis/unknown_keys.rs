@@ -97,3 +97,19 @@ fn a_malformed_or_unknown_command_gets_the_servers_own_error() {
         );
     }
 }
+
+#[test]
+fn so_does_a_command_with_too_few_words_in_each_version() {
+    for server in [redis_6(&[]), Some(Server::start()), redis_8(&[])]
+        .into_iter()
+        .flatten()
+    {
+        let gate = gate(ORDERS, &server);
+        let mut client = Client::holder(&gate, 33);
+        for name in "LMPOP BLMPOP ZMPOP BZMPOP ZUNIONSTORE ZDIFFSTORE XREADGROUP MIGRATE".split(' ') {
+            for command in [name.into(), format!("{name} 1"), format!("{name} 1 other")] {
+                assert_eq!(client.ask(&command), server.client().ask(&command));
+            }
+        }
+    }
+}

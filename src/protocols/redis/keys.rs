@@ -74,6 +74,8 @@ pub async fn ask_for_keys(control: &Control, words: &[&[u8]]) -> Result<Keys, Co
     };
     match command.touched(words, words.len()) {
         Touched::Keys(places) => Ok(Keys::At(places)),
+        // A name alone has no keys, and Redis 7.0 takes no question about it.
+        _ if words.len() == 1 => Ok(Keys::Unknown),
         _ if command.flags.movable || !command.specs.is_empty() => {
             ask_for_movable_keys(control, command, words).await
         }
@@ -101,10 +103,9 @@ async fn ask_for_movable_keys(
             }
             return Ok(Keys::Told(keys));
         }
-        // The call fits no description, and the server agrees. So the client gets the server's own error for it.
-        if command.is_described_fully()
-            && matches!(&answer, Value::Error(text) if text.starts_with(b"ERR Invalid "))
-        {
+        // The server would refuse the call: it has too few words, or fits no description. The client gets that error.
+        let says = |start: &[u8]| matches!(&answer, Value::Error(text) if text.starts_with(start));
+        if says(b"ERR Invalid number of arguments") || command.is_described_fully() && says(b"ERR Invalid ") {
             return Ok(Keys::Unknown);
         }
     }
