@@ -98,8 +98,9 @@ fn usual_clients_upload_through_the_gate() {
         // The server closes its data port long after the last bytes, so `--strict` asks whether it is alive.
         format!("(echo $NAME; sleep 1) | {curl} -sS -T - ftp://$HOST:2121/$NAME"),
         format!("echo $NAME | {curl} -sS --disable-epsv -T - ftp://$HOST:2121/$NAME"),
+        // The pause keeps the SIGCHLD of lftp's resolver from interrupting its `connect`.
         format!(
-            "echo $NAME | HOME=$OWN {lftp} -c \"set net:max-retries 1; open $HOST:2121; put /dev/stdin -o $NAME\""
+            "echo $NAME | HOME=$OWN {lftp} -c \"set net:max-retries 1; open $HOST:2121; sleep 1; put /dev/stdin -o $NAME\""
         ),
     ];
     let (own, mut token) = (tempfile::tempdir().unwrap(), 0);
