@@ -134,6 +134,15 @@ listeners:
     # files again when they change. If left out, it checks no login.
     #clients: [{ name: job, basic: { username: job, password_file: /run/secrets/job } }]
 
+    # The networks or IP addresses of your load balancers. fencegate believes their X-Forwarded-For: the client is the
+    # last address outside this list. The listener's allow still checks the peer, and each other allow checks the
+    # client.
+    #trusted_proxies: [10.0.0.2, 10.0.0.3]
+
+    # Whether each connection from trusted_proxies begins with a PROXY header, version 1 or 2. Other hosts connect
+    # without one. If left out, false.
+    #accept_proxy: true
+
     # TLS between the clients and fencegate. When the files change, new connections use the new ones.
     #tls: { cert_file: /etc/fencegate/cert.pem, key_file: /etc/fencegate/key.pem, client_ca_file: /etc/fencegate/clients.pem }
 

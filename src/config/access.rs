@@ -1,5 +1,5 @@
-//! The keys that say who may use a listener: `allow` for hosts, and `clients` for logins. They are read beside the
-//! protocol's own keys, whose public types can't grow.
+//! The keys that say who may use a listener: `allow` for hosts, `clients` for logins, and `trusted_proxies`. They are
+//! read beside the protocol's own keys, whose public types can't grow.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use super::client::{Access, Client, LoginFiles};
 use super::key::Section;
 use super::kinds::{Choice, List, Optional};
+use super::proxy::{ProxyKeys, TrustedProxies};
 use super::reader::{Map, Places, Reader};
 use super::rule::Network;
 use super::shape::Key;
@@ -33,8 +34,13 @@ impl Access {
 
     /// `None` means that a problem was reported.
     pub(super) fn read(reader: &mut Reader, map: &Map<'_>) -> Option<Access> {
+        let mut proxies = TrustedProxies::default();
         let (hosts, clients) = match reader.protocol() {
-            "http" => HttpAccessKeys::read_keys(reader, map).map(|keys| (keys.hosts, keys.clients))?,
+            "http" => {
+                let keys = HttpAccessKeys::read_keys(reader, map)?;
+                proxies = keys.proxies.into_proxies(reader);
+                (keys.hosts, keys.clients)
+            }
             "redis" => RedisAccessKeys::read_keys(reader, map).map(|keys| (keys.hosts, keys.clients))?,
             other if Access::keys(other).is_empty() => return Some(Access::default()),
             _ => (HostKeys::read_keys(reader, map)?, None),
@@ -51,6 +57,7 @@ impl Access {
                 client_cert: None,
             }),
             clients,
+            proxies,
         })
     }
 }
@@ -69,7 +76,8 @@ section! {
 section! {
     /// The hosts that may connect.
     struct NetworkKeys = "allow" {
-        /// Their networks, such as 10.0.0.0/8, or single IP addresses. The address in a PROXY header doesn't count.
+        /// Their networks, such as 10.0.0.0/8, or single IP addresses. An address in a PROXY header or in X-Forwarded-For
+        /// doesn't count.
         cidr: List<Network> => "[10.0.0.0/8]",
     }
 }
@@ -81,6 +89,7 @@ section! {
         /// The logins that fencegate takes. It checks the login of each request before it looks at a token, and reads
         /// the files again when they change. If left out, it checks no login.
         clients: Optional<List<HttpClientKeys>> => "[{ name: job, basic: { username: job, password_file: /run/secrets/job } }]",
+        ..proxies: ProxyKeys,
     }
 }
 

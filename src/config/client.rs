@@ -7,6 +7,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 
+use super::proxy::TrustedProxies;
 use super::secret_text::{line_in, password_in};
 use crate::base::Secret;
 use crate::decide::rules::Allow;
@@ -21,6 +22,7 @@ pub(crate) struct Access {
     pub(crate) hosts: Option<Allow>,
     /// Empty if the gate checks no login.
     pub(crate) clients: Vec<Arc<Client>>,
+    pub(crate) proxies: TrustedProxies,
 }
 
 impl Access {

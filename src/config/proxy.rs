@@ -1,9 +1,82 @@
-//! The keys for PROXY headers, which several protocols have.
+//! The keys for proxies in front of a listener: PROXY headers, which several protocols have, and HTTP's trusted proxies.
 
+use std::net::IpAddr;
+
+use httparse::Header;
+use ipnet::IpNet;
+
+use super::kinds::{List, Optional};
 use super::reader::{Places, Reader};
+use super::rule::Network;
 use super::shape::Form;
-use super::values::whole;
-use crate::scalars;
+use super::values::{Flag, whole};
+use crate::wire::forwarded_for;
+use crate::{scalars, section};
+
+/// The peers that may tell an HTTP listener who the client is.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct TrustedProxies {
+    networks: Vec<IpNet>,
+    /// Each of their connections begins with a PROXY header.
+    pub(crate) send_header: bool,
+}
+
+impl TrustedProxies {
+    /// An unknown client is never a trusted proxy.
+    pub(crate) fn includes(&self, ip: IpAddr) -> bool {
+        let ip = ip.to_canonical();
+        ip != forwarded_for::UNKNOWN_CLIENT && self.networks.iter().any(|network| network.contains(&ip))
+    }
+
+    /// The client of a request that has come from `source`: the last address that is no trusted proxy, or else the first
+    /// address. A trusted proxy has written it, whereas the client may have made up the addresses before it.
+    pub(crate) fn client(&self, source: IpAddr, fields: &[Header<'_>]) -> IpAddr {
+        let mut earlier = forwarded_for::nearest_first(fields);
+        let mut client = source;
+        while self.includes(client)
+            && let Some(named) = earlier.next()
+        {
+            client = named;
+        }
+        client
+    }
+}
+
+section! {
+    /// The proxies in front of a listener for HTTP.
+    pub(super) struct ProxyKeys = "a listener" {
+        /// The networks or IP addresses of your load balancers. fencegate believes their X-Forwarded-For: the client is the
+        /// last address outside this list. The listener's allow still checks the peer, and each other allow checks the client.
+        trusted_proxies: Optional<List<Network>> => "[10.0.0.2, 10.0.0.3]",
+        /// Whether each connection from trusted_proxies begins with a PROXY header, version 1 or 2. Other hosts connect
+        /// without one. If left out, false.
+        accept_proxy: Optional<Flag> => "true",
+    }
+}
+
+impl ProxyKeys {
+    pub(super) fn into_proxies(self, reader: &mut Reader) -> TrustedProxies {
+        let networks = self.trusted_proxies.unwrap_or_default();
+        let send_header = self.accept_proxy == Some(true);
+        if send_header && !self.places.has("trusted_proxies") {
+            let message = "needs trusted_proxies, or each host could name any client; add that key with the addresses of \
+                 your load balancers";
+            reader.problem_at_key(&self.places, "accept_proxy", message);
+        }
+        if IpNet::aggregate(&networks)
+            .iter()
+            .any(|network| network.prefix_len() == 0)
+        {
+            let message = "this list trusts every host, so a client can choose its address for the log and for allow; \
+                 list only your load balancers";
+            reader.warn_at_key(&self.places, "trusted_proxies", message);
+        }
+        TrustedProxies {
+            networks,
+            send_header,
+        }
+    }
+}
 
 scalars! {
     /// The kind of a TLV of a PROXY header.

@@ -49,7 +49,8 @@ const COMPARED_ELSEWHERE: &[&str] = &[
     "rules.forget_after",
 ];
 
-/// A connection that moves to the new gate reads these again for each request.
+/// A connection that moves to the new gate reads these again for each request. `trusted_proxies` is not among them,
+/// because it decides at the start of a connection whether the gate believes a PROXY header.
 const OF_REQUESTS: &[&str] = &[
     "clients",
     "s3",

@@ -1,14 +1,15 @@
-//! The TLS handshake with a client.
+//! The TLS handshake with a client, and the PROXY header before it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
 
-use super::{Gate, Origin, Protocol};
+use super::{Gate, Origin, Protocol, read_proxy_header};
 use crate::base::Idle;
 use crate::net::Stream;
-use crate::observe::CutReason;
+use crate::observe::{CutReason, paced};
 
 impl<P: Protocol> Gate<P> {
     /// Makes the TLS handshake, if the listener has TLS. `None` if it fails or takes longer than `patience`,
@@ -30,6 +31,58 @@ impl<P: Protocol> Gate<P> {
         }
         let stream = self.handshake(socket, Origin::at(peer), patience).await;
         idle.wake().then_some(stream)?
+    }
+
+    /// Like [`Gate::accept`], for a connection that begins with a PROXY header. `timeout` is for both together.
+    pub(crate) async fn accept_from_proxy(
+        &self,
+        socket: TcpStream,
+        peer: SocketAddr,
+        header_bytes_max: usize,
+        timeout: Duration,
+        idle: &Idle,
+    ) -> Option<(Stream, Origin)> {
+        // No request has begun: a stop may end the connection at any moment.
+        idle.rest();
+        if self.phase.is_closed() {
+            return None;
+        }
+        let deadline = Instant::now() + timeout;
+        let origin = self
+            .read_origin(&socket, peer, header_bytes_max, deadline)
+            .await?;
+        let stream = match self.listener.tls {
+            None => Stream::tcp(socket),
+            Some(_) => {
+                let time_left = deadline.saturating_duration_since(Instant::now());
+                self.handshake(socket, origin, time_left).await?
+            }
+        };
+        idle.wake().then_some((stream, origin))
+    }
+
+    /// Reads the PROXY header. A proxy that only checks the port sends nothing, and gets no line in the log.
+    async fn read_origin(
+        &self,
+        socket: &TcpStream,
+        peer: SocketAddr,
+        header_bytes_max: usize,
+        deadline: Instant,
+    ) -> Option<Origin> {
+        let mut header = Vec::new();
+        let read = timeout_at(deadline, read_proxy_header(socket, header_bytes_max, &mut header)).await;
+        match read.unwrap_or(Err(Some("it did not arrive within limits.header_timeout"))) {
+            Ok(addresses) => Some(Origin {
+                peer,
+                announced: addresses.map(|addresses| addresses.source),
+            }),
+            Err(None) => None,
+            Err(Some(why)) => {
+                let listener = &*self.listener.name;
+                paced!(warn, listener, %peer, why, "{NO_HEADER}");
+                None
+            }
+        }
     }
 
     /// Makes the TLS handshake of a listener that has TLS. `None` if it fails or takes longer than `patience`.
@@ -54,3 +107,6 @@ impl<P: Protocol> Gate<P> {
         tracing::debug!(listener, client, %peer, why, "a client's TLS handshake failed");
     }
 }
+
+const NO_HEADER: &str = "the gate has closed a connection of a trusted proxy without a valid PROXY header; \
+    let the proxy send one, or remove accept_proxy";

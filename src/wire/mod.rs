@@ -8,6 +8,7 @@ pub(crate) mod body;
 pub mod conversation;
 pub mod delete_objects;
 pub(crate) mod destination;
+pub(crate) mod forwarded_for;
 pub mod http1;
 pub(crate) mod intent;
 pub(crate) mod login;

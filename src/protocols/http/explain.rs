@@ -2,6 +2,7 @@
 //! parser and the rules that judge real requests.
 
 use std::fmt::Write;
+use std::net::IpAddr;
 
 use super::Settings;
 use super::answer::Answer;
@@ -17,6 +18,7 @@ use crate::wire::http1::{Framing, HeaderStorage, RequestHead, parse_request, wri
 /// The request that is asked about.
 #[derive(Clone, Copy)]
 struct Question<'q> {
+    listener: &'q Listener,
     settings: &'q Settings,
     asked: &'q Asked,
     body: &'q [u8],
@@ -46,6 +48,7 @@ pub fn explain(
     let fields = write_fields(asked, host.unwrap_or(&listener.bind.to_string()))?;
     let head = |target: &str| format!("{method} {target} HTTP/1.1\r\n{fields}\r\n");
     let question = Question {
+        listener,
         settings,
         asked,
         body,
@@ -65,14 +68,15 @@ pub fn explain(
 /// Adds what happens to the request with this head. `with_url` is the head of a client that sends the whole
 /// URL instead of the path. Returns whether the rules take it for a write, if they are asked.
 fn describe(question: Question<'_>, head: &str, with_url: &str, lines: &mut Lines) -> Option<bool> {
-    let Question { settings, asked, .. } = question;
+    let settings = question.settings;
     let mut storage = HeaderStorage::new();
     match read(settings, head, &mut storage) {
         Ok(head) => {
+            let from = find_client(question, &head, lines);
             let clients = settings.credentials().and_then(Credentials::clients);
-            lines.add_client(clients, asked.from).then_some(())?;
+            lines.add_client(clients, from).then_some(())?;
             let mut scratch = Scratch::default();
-            let is_write = judge(question, &head, &mut scratch, lines);
+            let is_write = judge(question, &head, from, &mut scratch, lines);
             if !matches!(scratch.claims.verdict(), Verdict::Refuse(_)) {
                 note_changes(&head, with_url, lines);
             }
@@ -89,6 +93,19 @@ fn describe(question: Question<'_>, head: &str, with_url: &str, lines: &mut Line
             None
         }
     }
+}
+
+/// The client's address. `--from` stands for the peer, or for the address in a PROXY header.
+fn find_client(question: Question<'_>, head: &RequestHead<'_, '_>, lines: &mut Lines) -> IpAddr {
+    let proxies = &question.listener.access.proxies;
+    let from = question.asked.from;
+    if !proxies.includes(from) {
+        return from;
+    }
+    let client = proxies.client(from, head.fields);
+    let finding = format!("{from} is in trusted_proxies; by X-Forwarded-For, the client is {client}");
+    lines.add("proxy", &finding);
+    client
 }
 
 /// Writes the header fields of the request, with a Host field if none was given. The parser finds what is
@@ -135,17 +152,18 @@ fn read<'h, 'b>(
 fn judge(
     question: Question<'_>,
     head: &RequestHead<'_, '_>,
+    from: IpAddr,
     scratch: &mut Scratch,
     lines: &mut Lines,
 ) -> bool {
-    let Question { settings, asked, .. } = question;
+    let settings = question.settings;
     let rules = &settings.rules;
     let request = Request {
         method: head.method,
         target: head.target,
         host: head.host,
         fields: head.fields,
-        from: Sender::at(asked.from),
+        from: Sender::at(from),
     };
     let body = Body::new(question.body, head.fields, question.body_bytes_max);
     let is_too_large = question.body.len() > question.body_bytes_max;
@@ -171,10 +189,7 @@ fn judge(
         lines.add("id", &id);
     }
     if taken.is_some_and(|rule| rule.allow.is_some()) {
-        lines.add(
-            "from",
-            &format!("{} (set another address with --from)", asked.from),
-        );
+        lines.add("from", &format!("{from} (set another address with --from)"));
     }
     let rule = judged.rule;
     if judged.needs_keys && scratch.claims.objection().is_none() {

@@ -16,6 +16,7 @@ mod explain;
 mod h1;
 mod h2;
 mod line;
+mod link;
 mod login;
 mod redirect;
 mod referer;
@@ -34,6 +35,7 @@ use tokio::net::TcpStream;
 pub use self::answer::Answer;
 pub use self::client::Peer;
 use self::client::Workspace;
+use self::link::PeerLink;
 pub use self::settings::{CommitPoint, Errors, HttpKeys, Limits, Redirects, Settings, Upgrades};
 use crate::base::Idle;
 use crate::config::{Configured, Credentials, Listener, Reader};
@@ -101,21 +103,11 @@ impl Protocol for Http {
     async fn serve(current_gate: CurrentGate<Self>, socket: TcpStream, address: SocketAddr, idle: Arc<Idle>) {
         let _best_effort = socket2::SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let serving = current_gate.get();
-        let patience = serving.gate.settings.keys.limits.header_timeout;
-        let Some(stream) = serving.gate.accept(socket, address, patience, &idle).await else {
+        let Some((stream, mut peer)) = PeerLink::accept(&serving.gate, socket, address, &idle).await else {
             return;
         };
-        let ip = address.ip().to_canonical();
-        let mut peer = Peer {
-            address: ip,
-            ip: ip.to_string(),
-            secure: stream.secured().is_some(),
-            version: "1.1",
-            cert: stream.peer_names().map(Arc::new),
-        };
-        if let Some((stream, inbox)) = h1::serve(&current_gate, serving, stream, &peer, &idle).await {
-            peer.version = "2.0";
-            h2::serve(current_gate, stream, inbox, Arc::new(peer)).await;
+        if let Some((stream, inbox)) = h1::serve(&current_gate, serving, stream, &mut peer, &idle).await {
+            h2::serve(current_gate, stream, inbox, Arc::new(peer.into_http2())).await;
         }
     }
 

@@ -5,7 +5,7 @@
 
 use super::body::AwaitedBody;
 use super::refusal::{RefusedRequest, Unplanned};
-use super::{Client, Peer, Plan, Workspace, claim, warn};
+use super::{Client, Plan, Workspace, claim, warn};
 use crate::base::{Buf, Reason};
 use crate::config::EXCLUDED_CLIENT;
 use crate::decide::rules::{Content, Request, Rule};
@@ -14,6 +14,7 @@ use crate::protocols::http::answer::Answer;
 use crate::protocols::http::body_end::BodyEnd;
 use crate::protocols::http::credentials::SignedChunks;
 use crate::protocols::http::exchange::open_request;
+use crate::protocols::http::link::PeerLink;
 use crate::protocols::http::login::LoggedIn;
 use crate::protocols::http::referer;
 use crate::protocols::http::request::{Facts, refuse_upgrade};
@@ -48,7 +49,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
 /// A request whose head is parsed, but not judged yet. The head's bytes live for `'h`.
 pub(super) struct Incoming<'a, 'r, 'h> {
     pub(super) gate: &'a Gate,
-    peer: &'h Peer,
+    pub(super) peer: &'h PeerLink,
     pub(super) head: &'r RequestHead<'h, 'h>,
     /// What the rules read. For a claim, it has the method that the claim names.
     pub(super) request: Request<'h>,
@@ -64,7 +65,7 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     #[inline(always)] // otherwise each request copies the result
     pub(super) fn new(
         gate: &'a Gate,
-        peer: &'h Peer,
+        peer: &'h PeerLink,
         head: &'r RequestHead<'h, 'h>,
         head_len: usize,
     ) -> Self {

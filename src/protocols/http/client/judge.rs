@@ -75,7 +75,7 @@ impl<'a> Incoming<'a, '_, '_> {
     /// Whether this client may send such a request now. A reload may have made a write of what these rules take for a read.
     #[inline]
     fn check_access(&self, facts: &Facts, login: Option<&LoggedIn<'_>>) -> Result<(), Answer> {
-        if (facts.write || self.facts.write) && self.gate.sessions.is_outdated_for(self.request.from.ip) {
+        if (facts.write || self.facts.write) && self.gate.sessions.is_outdated_for(self.peer.host) {
             return Err(Answer::new(Reason::Draining, OUTDATED));
         }
         match login {

@@ -32,6 +32,7 @@ use self::body::AwaitedBody;
 use super::answer::Answer;
 use super::credentials::SignedChunks;
 use super::line::Line;
+use super::link::PeerLink;
 use super::redirect::Origin;
 use super::request::Facts;
 use super::side::{ClientSide, Next};
@@ -49,7 +50,7 @@ use crate::wire::http1::RequestHead;
 pub struct Client<'a, S> {
     pub gate: &'a Arc<Gate>,
     pub core: &'a Core,
-    pub peer: &'a Peer,
+    pub peer: &'a PeerLink,
     pub side: &'a mut S,
     pub space: &'a mut Workspace,
 }
@@ -117,12 +118,12 @@ impl<S: ClientSide> Client<'_, S> {
     }
 }
 
-/// The client at the other end of a connection.
+/// The client of the current request on a connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// The address. An IPv4 address is never written as IPv6.
+    /// The address. Behind a trusted proxy, it is the one that the proxy names. An IPv4 address is never written as IPv6.
     pub address: IpAddr,
-    /// The address as text, for `X-Forwarded-For`.
+    /// What the gate appends to `X-Forwarded-For`. Without a proxy, it is the address as text.
     pub ip: String,
     /// Whether TLS protects the connection.
     pub secure: bool,

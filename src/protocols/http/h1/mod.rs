@@ -10,7 +10,8 @@ use std::sync::Arc;
 use self::head::Head;
 use self::side::Http1Side;
 use super::Http;
-use super::client::{Client, Peer, Workspace};
+use super::client::{Client, Workspace};
+use super::link::PeerLink;
 use super::side::Next;
 use crate::base::{Buf, Idle};
 use crate::gate::{CurrentGate, GateOnCore};
@@ -31,7 +32,7 @@ pub async fn serve(
     current_gate: &CurrentGate<Http>,
     serving: Arc<GateOnCore<Http>>,
     stream: Stream,
-    peer: &Peer,
+    peer: &mut PeerLink,
     idle: &Idle,
 ) -> Option<(Stream, Buf)> {
     let mut connection = Connection {
@@ -46,13 +47,13 @@ pub async fn serve(
         is_first = false;
         if connection.serving.is_replaced() {
             let latest = current_gate.get();
-            if !latest
-                .gate
-                .takes_client_of(&connection.serving.gate, peer.address)
-            {
+            if !latest.gate.takes_client_of(&connection.serving.gate, peer.host) {
                 break Next::Linger;
             }
             connection.change_gate(latest);
+        }
+        if peer.is_proxied {
+            connection.find_client(peer, &head);
         }
         let mut client = Client {
             gate: &connection.serving.gate,
@@ -90,6 +91,20 @@ pub async fn serve(
 }
 
 impl Connection<'_> {
+    /// A proxy can send the requests of many clients on one connection.
+    fn find_client(&mut self, peer: &mut PeerLink, head: &Head) {
+        let head = match head {
+            Head::Complete(len) => &self.side.inbox.filled()[..*len],
+            Head::Ended | Head::Refused(_) | Head::SpeaksHttp2 => &[],
+        };
+        let previous = peer.address;
+        peer.find_client(&self.serving.gate, head);
+        if peer.address != previous {
+            // The store may have authenticated a connection for the previous client.
+            self.space.leave();
+        }
+    }
+
     /// The next request falls under a new configuration.
     fn change_gate(&mut self, serving: Arc<GateOnCore<Http>>) {
         if serving.gate.listener.upstream.url != self.serving.gate.listener.upstream.url {

@@ -36,7 +36,8 @@ use self::side::Http2Side;
 use self::socket::Socket;
 use self::streams::{Running, Streams};
 use super::answer::Answer;
-use super::client::{Client, Peer};
+use super::client::Client;
+use super::link::PeerLink;
 use super::side::Next;
 use super::{Gate, Http};
 use crate::base::{self, Buf};
@@ -62,7 +63,7 @@ const GOODBYE_MAX: Duration = Duration::from_secs(5);
 type Connection = h2::server::Connection<Socket, Piece>;
 
 /// Serves a connection until it ends. `inbox` holds the bytes that have come.
-pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, peer: Arc<Peer>) {
+pub async fn serve(current_gate: CurrentGate<Http>, stream: Stream, inbox: Buf, peer: Arc<PeerLink>) {
     let gate = Arc::clone(&current_gate.get().gate);
     let limits = &gate.settings.keys.limits;
     // Larger than `max_header_bytes`, so that a client that sends a little too much gets an answer that says
@@ -117,7 +118,7 @@ struct Served {
     current_gate: CurrentGate<Http>,
     /// The gate of the latest request. Its time limits hold for the connection.
     gate: Arc<Gate>,
-    peer: Arc<Peer>,
+    peer: Arc<PeerLink>,
     socket: Socket,
     share: Arc<Share>,
     windows: Windows,
@@ -296,7 +297,7 @@ impl Served {
         // The request keeps this gate to its end.
         let serving = self.current_gate.get();
         if !Arc::ptr_eq(&serving.gate, &self.gate) {
-            if !serving.gate.takes_client_of(&self.gate, self.peer.address) {
+            if !serving.gate.takes_client_of(&self.gate, self.peer.host) {
                 self.is_outdated = true;
                 return respond.send_reset(Reason::REFUSED_STREAM);
             }
@@ -336,7 +337,7 @@ impl Served {
 /// Serves one stream to its end. Returns whether its client has reset it.
 async fn serve_stream(
     serving: Arc<GateOnCore<Http>>,
-    peer: Arc<Peer>,
+    mut peer: Arc<PeerLink>,
     share: Arc<Share>,
     request: Request<RecvStream>,
     respond: SendResponse<Piece>,
@@ -352,6 +353,10 @@ async fn serve_stream(
         false => head::write_head(head.end(), &parts, body.is_end_stream()),
     };
     drop(parts);
+    if peer.is_proxied {
+        // Each stream gets a copy, because each can have another client.
+        Arc::make_mut(&mut peer).find_client(gate, head.filled());
+    }
     let is_too_large = head.len() > limits.max_header_bytes;
     // The head of a refused request doesn't tell whether a body follows.
     let framing = written.as_ref().copied().unwrap_or(Framing::Chunked);
