@@ -7,8 +7,8 @@ use std::sync::Arc;
 use arc_swap::ArcSwapOption;
 use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine as _};
 
-use super::proxy::TrustedProxies;
 use super::secret_text::{line_in, password_in};
+use super::trusted_proxies::TrustedProxies;
 use crate::base::Secret;
 use crate::decide::rules::Allow;
 use crate::net::{Contents, FromFiles, Refreshed, Unfit, Watched};

@@ -47,6 +47,7 @@ mod store_folder;
 mod syntax;
 mod tls;
 mod tree;
+mod trusted_proxies;
 mod unasked;
 mod units;
 mod url;

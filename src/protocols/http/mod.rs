@@ -16,7 +16,6 @@ mod explain;
 mod h1;
 mod h2;
 mod line;
-mod link;
 mod login;
 mod redirect;
 mod referer;
@@ -34,8 +33,7 @@ use tokio::net::TcpStream;
 
 pub use self::answer::Answer;
 pub use self::client::Peer;
-use self::client::Workspace;
-use self::link::PeerLink;
+use self::client::{PeerLink, Workspace};
 pub use self::settings::{CommitPoint, Errors, HttpKeys, Limits, Redirects, Settings, Upgrades};
 use crate::base::Idle;
 use crate::config::{Configured, Credentials, Listener, Reader};

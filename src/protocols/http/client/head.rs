@@ -5,7 +5,7 @@
 
 use super::body::AwaitedBody;
 use super::refusal::{RefusedRequest, Unplanned};
-use super::{Client, Plan, Workspace, claim, warn};
+use super::{Client, PeerLink, Plan, Workspace, claim, warn};
 use crate::base::{Buf, Reason};
 use crate::config::EXCLUDED_CLIENT;
 use crate::decide::rules::{Content, Request, Rule};
@@ -14,7 +14,6 @@ use crate::protocols::http::answer::Answer;
 use crate::protocols::http::body_end::BodyEnd;
 use crate::protocols::http::credentials::SignedChunks;
 use crate::protocols::http::exchange::open_request;
-use crate::protocols::http::link::PeerLink;
 use crate::protocols::http::login::LoggedIn;
 use crate::protocols::http::referer;
 use crate::protocols::http::request::{Facts, refuse_upgrade};

@@ -9,7 +9,7 @@
 //!
 //! `claim.rs` answers requests that only claim a resource. `body.rs` collects a body that the rules have to see.
 //! `refusal.rs` tells the client why its request doesn't go through. `cut.rs` follows a cut write to its end.
-//! `warn.rs` notices gaps in the configuration.
+//! `warn.rs` notices gaps in the configuration. `link.rs` finds the client behind a proxy.
 //!
 //! The rare steps stand in `Box::pin`. Their futures are large, and each request in flight would need room for them.
 
@@ -20,6 +20,7 @@ mod cut;
 mod forward;
 mod head;
 mod judge;
+mod link;
 mod refusal;
 mod warn;
 
@@ -29,10 +30,10 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use self::body::AwaitedBody;
+pub(crate) use self::link::PeerLink;
 use super::answer::Answer;
 use super::credentials::SignedChunks;
 use super::line::Line;
-use super::link::PeerLink;
 use super::redirect::Origin;
 use super::request::Facts;
 use super::side::{ClientSide, Next};

@@ -13,9 +13,10 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 use tokio::net::TcpStream;
 
-use super::{Gate, Peer};
+use super::Peer;
 use crate::base::Idle;
 use crate::net::Stream;
+use crate::protocols::http::Gate;
 use crate::wire::forwarded_for::{self, UNKNOWN_CLIENT};
 use crate::wire::http1::{HeaderStorage, RequestHead, parse_request};
 
@@ -23,15 +24,15 @@ use crate::wire::http1::{HeaderStorage, RequestHead, parse_request};
 #[derive(Clone, Debug)]
 pub(crate) struct PeerLink {
     peer: Peer,
-    pub(super) host: IpAddr,
+    pub(crate) host: IpAddr,
     source: IpAddr,
     /// The host is in `trusted_proxies`. A reload that changes this key ends the connection.
-    pub(super) is_proxied: bool,
+    pub(crate) is_proxied: bool,
 }
 
 impl PeerLink {
     /// Reads what comes before the first request: a PROXY header, and TLS's handshake. `None` if that fails.
-    pub(super) async fn accept(
+    pub(crate) async fn accept(
         gate: &Gate,
         socket: TcpStream,
         address: SocketAddr,
@@ -71,7 +72,7 @@ impl PeerLink {
         Some((stream, link))
     }
 
-    pub(super) fn into_http2(mut self) -> PeerLink {
+    pub(crate) fn into_http2(mut self) -> PeerLink {
         self.peer.version = "2.0";
         self
     }
@@ -80,7 +81,7 @@ impl PeerLink {
     ///
     /// The head is parsed once more for it, so that requests without a proxy don't pay.
     #[inline(never)]
-    pub(super) fn find_client(&mut self, gate: &Gate, head: &[u8]) {
+    pub(crate) fn find_client(&mut self, gate: &Gate, head: &[u8]) {
         self.peer.address = self.source;
         let mut storage = HeaderStorage::new();
         // A malformed head is refused later.
