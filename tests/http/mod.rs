@@ -27,6 +27,7 @@ mod open_sessions;
 mod passing;
 mod policy;
 mod probe;
+mod proxies;
 mod random_holders;
 mod redirects;
 mod referer;

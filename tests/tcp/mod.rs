@@ -8,7 +8,7 @@ mod patient_stop;
 mod paused_store;
 mod preface;
 mod random_sessions;
-mod real_programs;
+pub mod real_programs;
 mod sessions;
 mod silent_address;
 mod slow_peers;

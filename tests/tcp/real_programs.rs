@@ -21,14 +21,14 @@ use crate::harness::pages::{blocks, page, section};
 use crate::harness::poll::wait_until_listening;
 
 /// A server in a child process. It is killed on drop.
-pub(super) struct Server {
+pub struct Server {
     _folder: TempDir,
-    pub(super) port: u16,
+    pub port: u16,
     child: Child,
 }
 
 impl Server {
-    pub(super) fn start(command: impl FnOnce(&Path, u16) -> Command) -> Server {
+    pub fn start(command: impl FnOnce(&Path, u16) -> Command) -> Server {
         let (folder, port) = (tempfile::tempdir().unwrap(), free_port());
         let child = command(folder.path(), port)
             .stdin(Stdio::null())
