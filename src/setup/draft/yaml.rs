@@ -41,7 +41,7 @@ impl Yaml {
     }
 
     /// A line for each entry, and further lines for the large ones.
-    pub(super) fn lines(&self) -> Vec<String> {
+    pub(crate) fn lines(&self) -> Vec<String> {
         let indented = |line: String| format!("  {line}");
         let mut lines = Vec::new();
         match self {
@@ -90,7 +90,7 @@ impl Yaml {
     /// What the gate reads from the lines, before it replaces variables.
     pub(super) fn as_written(&self) -> serde_json::Value {
         match self {
-            Yaml::Text(text) => text.replace("${", "$${").into(),
+            Yaml::Text(text) => without_variables(text).into(),
             Yaml::List(entries) => entries.iter().map(Yaml::as_written).collect(),
             Yaml::Map(entries) => entries
                 .iter()
@@ -115,7 +115,7 @@ impl Yaml {
     fn inline(&self) -> String {
         match self {
             Yaml::Text(text) if is_word(text) => text.clone(),
-            Yaml::Text(text) => serde_json::Value::from(text.replace("${", "$${")).to_string(),
+            Yaml::Text(text) => serde_json::Value::from(without_variables(text)).to_string(),
             Yaml::List(entries) => format!(
                 "[{}]",
                 entries.iter().map(Yaml::inline).collect::<Vec<_>>().join(", ")
@@ -130,6 +130,14 @@ impl Yaml {
             Yaml::Commented(value, comment) => format!("{}   # {comment}", value.inline()),
             Yaml::Absent => "null".into(),
         }
+    }
+}
+
+/// The gate reads `${` as the start of a variable, and `$$` as one dollar sign.
+fn without_variables(text: &str) -> String {
+    match text.contains("${") || text.contains("$$") {
+        true => text.replace('$', "$$"),
+        false => text.into(),
     }
 }
 
