@@ -37,6 +37,17 @@ listeners:
     )
 }
 
+/// Lets the listener or its rules observe, if the build's name asks for that.
+pub fn with_mode(build: &Candidate, config: String) -> String {
+    if build.name.ends_with("-observing") {
+        config.replace("    rules:", "    mode: observe\n    rules:")
+    } else if build.name.ends_with("-observing-rules") {
+        config.replace(", token: {", ", mode: observe, token: {")
+    } else {
+        config
+    }
+}
+
 pub const HTTP_RULES: &str = "    rules:
       - { name: r, match: { path: '/{name}' }, resource: '{name}', token: { header: Fencing-Token } }
 ";

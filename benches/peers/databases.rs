@@ -106,7 +106,7 @@ fn compare(table: &mut Table, cases: &[Case], proxies: &[Proxy], commands: Clien
             // The first raise and pgbouncer's logins at the server are not measured.
             let warm_up = (name, clients, 1, "SELECT 1");
             run(proxy, warm_up);
-            if proxy.candidate.fences() {
+            if proxy.candidate.refuses_stale_tokens() {
                 let script = NamedTempFile::new().unwrap();
                 let (_, stale) = attempt(&mut commands(proxy, warm_up, 33, script.path())[0]);
                 assert!(stale.contains("stale-token"), "{stale}");

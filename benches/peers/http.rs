@@ -129,7 +129,11 @@ impl<'a> Load<'a> {
     /// Raises the mark, checks that only a fence refuses a stale token, and warms the proxy up.
     fn prepare(&self, proxy: &Proxy, requests: usize) {
         let name = &proxy.candidate.name;
-        let stale = if proxy.candidate.fences() { "412" } else { "200" };
+        let stale = if proxy.candidate.refuses_stale_tokens() {
+            "412"
+        } else {
+            "200"
+        };
         assert_eq!(self.status(proxy, 34), "200", "{name} with a new token");
         assert_eq!(self.status(proxy, 33), stale, "{name} with a stale token");
         self.run(proxy, requests / 10);

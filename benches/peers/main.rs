@@ -14,6 +14,7 @@
 //!   `instructions json` counts the case with its id in JSON.
 //! - `FENCEGATE_PEERS=haproxy,nginx-fence` selects peers. The default is all of them.
 //! - `FENCEGATE_BINARIES=now=target/release/fencegate,before=../before` compares builds of fencegate.
+//!   For the cases of `cost`, a name that ends in `-observing` gets a listener that only observes, and `-observing-rules` such rules.
 //! - `FENCEGATE_TURNS` is the number of turns. The default is 3.
 //! - `FENCEGATE_MARKS` is the number of marks in the cases `list` and `gates-start`. The default is a million.
 //! - `FENCEGATE_TRIAL=1` gives the cases `gates-` short waits and little load. That shows only that they work.

@@ -24,6 +24,10 @@ impl Candidate {
     pub fn fences(&self) -> bool {
         self.product == Product::Fencegate || self.name.ends_with("-fence")
     }
+
+    pub fn refuses_stale_tokens(&self) -> bool {
+        self.fences() && !self.name.contains("-observing")
+    }
 }
 
 /// The selected ones of these peers, and then all builds of fencegate.

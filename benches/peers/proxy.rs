@@ -101,7 +101,10 @@ impl<'a> Setup<'a> {
         // Not the system's temporary folder, because that may be in memory, where fdatasync costs nothing.
         let (port, folder) = (free_port(), tempfile::tempdir_in(cache()).unwrap());
         let (options, text) = match candidate.product {
-            Product::Fencegate => ("serve -c", configs::fencegate(self, port, folder.path())),
+            Product::Fencegate => (
+                "serve -c",
+                configs::with_mode(candidate, configs::fencegate(self, port, folder.path())),
+            ),
             Product::Haproxy => ("-db -f", configs::haproxy(self, port, candidate)),
             Product::Nginx => (
                 "-e stderr -c",

@@ -45,7 +45,7 @@ pub fn measure(table: &mut Table) {
                 attempt(client("redis-cli", proxy.port, "holder-33").args(["set", "key:a", "x"]));
             assert_eq!(
                 stale.contains("FENCED stale"),
-                proxy.candidate.fences(),
+                proxy.candidate.refuses_stale_tokens(),
                 "{stale}"
             );
         }

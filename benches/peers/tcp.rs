@@ -28,7 +28,7 @@ pub fn measure(table: &mut Table) {
         for proxy in &proxies {
             // The first token of each session is a raise, which must not be measured.
             (0..sessions).for_each(|at| session(proxy, at, (1, 1)));
-            assert!(!proxy.candidate.fences() || refuses_stale_token(proxy));
+            assert!(!proxy.candidate.refuses_stale_tokens() || refuses_stale_token(proxy));
         }
         table.compare(name, "MiB", &proxies, |proxy| {
             run(proxy, direction, sessions);
