@@ -1,7 +1,6 @@
-# Going live, step 1 of 3: fencegate refuses nothing yet. It counts and logs what it would refuse.
+# Going live, step 1 of 3: fencegate only observes. `fencegate traffic` shows what it would refuse.
 #
-# docs/going-live.md explains the three steps, and says when to go on to adoption-2-pass-until-fenced.yaml. It also names
-# the few requests that every step refuses.
+# docs/going-live.md explains the steps. The next one is adoption-2-pass-until-fenced.yaml.
 version: 2
 store: { kind: file, path: ./fencegate-data }
 
@@ -12,6 +11,7 @@ listeners:
       url: "${STORE_URL:-http://127.0.0.1:9000}"
       settle_after: 60s
 
+    mode: observe
     unmatched: { reads: pass, writes: pass }
 
     rules:
@@ -19,19 +19,14 @@ listeners:
         match: { path: "/{share}/{*rest}" }
         resource: "share/{share}"
         token: { header: Fencing-Token }
-        mode: observe
-        missing: deny                   # with mode: observe, a write without a token is only counted
 
       # The share's own folder belongs to the same resource, because a DELETE of it removes all its files.
       - name: whole-share
         match: { path: "/{share}" }
         resource: "share/{share}"
         token: { header: Fencing-Token }
-        mode: observe
-        missing: deny
 
       # These requests would change all shares at once.
       - name: root
         match: { path: "/", methods: [DELETE, MOVE, COPY] }
         action: deny
-        mode: observe

@@ -1,7 +1,7 @@
 # Going live, step 2 of 3: fencegate compares tokens. A share accepts writes without a token until it has seen its first
 # token. From then on it refuses them (428). So the teams can move one by one.
 #
-# docs/going-live.md explains the three steps, and says when to go on to adoption-3-deny.yaml.
+# docs/going-live.md explains the steps, and says when to go on to adoption-3-deny.yaml.
 version: 2
 store: { kind: file, path: ./fencegate-data }
 

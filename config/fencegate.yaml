@@ -123,6 +123,10 @@ listeners:
     # Clients speak HTTP/1.1 or HTTP/2.
     #protocol: http
 
+    # With observe, the listener forwards the requests that enforce would refuse, and `fencegate traffic` shows them.
+    # All its rules observe then. Logins, read_only, the listener's allow and destinations still apply.
+    #mode: enforce
+
     # The hosts that may connect. fencegate refuses all others when they connect. If left out, all hosts.
     #allow: { cidr: [10.0.0.0/8] }
 

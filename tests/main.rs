@@ -18,4 +18,5 @@ mod redis;
 mod skips;
 mod stores;
 mod tcp;
+mod traffic;
 mod versions;

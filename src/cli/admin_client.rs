@@ -30,9 +30,10 @@ pub(super) struct AdminOptions {
         visible_alias = "url",
         global = true,
         value_name = "ADDRESS",
-        conflicts_with = "config"
+        conflicts_with = "config",
+        action = clap::ArgAction::Set
     )]
-    admin: Option<String>,
+    admin: Vec<String>,
     /// Ask the gate that was started with this configuration, or else the admin address in it.
     #[arg(short, long, global = true, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -65,7 +66,19 @@ impl AdminOptions {
 
     /// A client for the admin address that the options name.
     pub(super) fn client(&self) -> Result<Client, Failed> {
-        let Found { url, token } = match (&self.admin, &self.config) {
+        self.client_at(self.admin.first())
+    }
+
+    /// A client for each admin address, for a command that takes several.
+    pub(super) fn clients(&self) -> Result<Vec<Client>, Failed> {
+        match &self.admin[..] {
+            [] => Ok(vec![self.client()?]),
+            several => several.iter().map(|url| self.client_at(Some(url))).collect(),
+        }
+    }
+
+    fn client_at(&self, admin: Option<&String>) -> Result<Client, Failed> {
+        let Found { url, token } = match (admin, &self.config) {
             (Some(url), _) => Found {
                 url: with_host(url),
                 token: None,
@@ -153,6 +166,11 @@ pub(super) struct Reply {
 }
 
 impl Client {
+    /// `HOST:PORT`.
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
     /// Sends a request, with JSON if there is a body, and waits at most `time_limit` for the complete answer.
     pub(super) fn call(
         &self,

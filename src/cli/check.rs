@@ -44,6 +44,16 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         counted(config.listeners.len(), "listener"),
         counted(rules, "rule")
     ))?;
+    for one in config
+        .listeners
+        .iter()
+        .filter(|one| one.listener.added.only_observes)
+    {
+        let name = &one.listener.name;
+        print(&format!(
+            "note: the listener {name} only observes, so it protects nothing; see `fencegate traffic`"
+        ))?;
+    }
     if !config.behaviour().is_latest {
         print(
             "note: `version: 2` has the same keys, and better defaults for long requests and paused gates",

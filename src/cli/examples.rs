@@ -37,6 +37,9 @@ fencegate hold --strict --exact --lock etcd://locks:2379 --name nightly --via DA
 fencegate hold --try --lock redis://locks --name backup --no-via -- ./backup
 fencegate init --add --name billing --jobs 10.0.0.13 http://store:9000/reports/billing
 fencegate serve -c /etc/fencegate/fencegate.yaml
+fencegate traffic
+fencegate traffic --suggest
+fencegate traffic --admin gate-1:9901 --admin gate-2:9901 --token-file admin.token
 fencegate check -c new.yaml --against fence.yaml
 fencegate explain PUT /orders/7 --token 34
 fencegate schema --as reference

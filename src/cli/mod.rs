@@ -23,6 +23,7 @@ mod schema;
 mod serve;
 mod store;
 mod text;
+mod traffic;
 mod verify;
 
 use std::any::TypeId;
@@ -66,6 +67,8 @@ enum Verb {
     Schema(schema::Arguments),
     /// List, show, raise and reset the fences of a running gate, or read their history from its log.
     Fences(fences::Arguments),
+    /// Show the requests that a running gate has observed, refused or left unmatched, and what enforcing would do.
+    Traffic(traffic::Arguments),
     /// Tell a running gate to read its configuration again.
     Reload(reload::Arguments),
     /// Say whether a running gate is alive.
@@ -138,6 +141,7 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
         Verb::Serve(arguments) => return serve::run(&arguments.config),
         Verb::Bypass(arguments) => return bypass::run(&arguments),
         Verb::Verify(arguments) => return verify::run(arguments),
+        Verb::Traffic(arguments) => return traffic::run(&arguments),
         Verb::Hold(arguments) => return Ok(hold::run(arguments)),
         #[cfg(feature = "demo")]
         Verb::Demo(arguments) => return Ok(demo::run(&arguments)),

@@ -79,6 +79,15 @@ pub(super) fn plain(text: &str) -> String {
     plain
 }
 
+/// The same for a line of JSON or YAML that has such characters only between double quotes. It keeps its meaning.
+pub(super) fn escaped_in_quotes(line: &str) -> String {
+    let escape = |c: char| match c.is_control() || is_invisible(c) {
+        true => format!("\\u{:04x}", u32::from(c)),
+        false => c.to_string(),
+    };
+    line.chars().map(escape).collect()
+}
+
 /// Characters that hide the text around them, or turn its direction.
 fn is_invisible(c: char) -> bool {
     matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')

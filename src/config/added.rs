@@ -15,6 +15,8 @@ pub(crate) struct AddedSettings {
     pub(crate) max_pipeline_bytes: usize,
     /// `max_buffered_body_bytes`.
     pub(crate) max_buffered_body_bytes: usize,
+    /// Whether a listener's `mode` is `observe`.
+    pub(crate) only_observes: bool,
     /// `limits.max_body_bytes` of an HTTP listener.
     pub(crate) max_body_bytes: usize,
     /// Whether its `encoded_slashes` is `keep`.

@@ -11,6 +11,7 @@ use super::added::AddedSettings;
 use super::client::Access;
 use super::common::Common;
 use super::kinds::Optional;
+use super::observing;
 use super::own_password::OwnPassword;
 use super::problem::At;
 use super::reader::{Item, Map, Places, Reader};
@@ -24,7 +25,7 @@ use super::url_options::UrlTls;
 use super::values::{Bind, Count, Name, Positive, show_duration};
 use super::version::Behaviour;
 use crate::clients::aws::Role;
-use crate::decide::rules::Fenced;
+use crate::decide::rules::{Fenced, Mode};
 use crate::net::{ClientTls, ServerTls};
 use crate::section;
 
@@ -89,6 +90,13 @@ pub struct Listener {
 }
 
 impl Listener {
+    pub(crate) fn mode(&self) -> Mode {
+        match self.added.only_observes {
+            true => Mode::Observe,
+            false => Mode::Enforce,
+        }
+    }
+
     /// The addresses of all listeners of its configuration, and that of the admin API.
     pub(crate) fn all_binds(&self) -> &[SocketAddr] {
         self.all_binds
@@ -202,6 +210,11 @@ impl ListenerKeys {
         url: &Url,
         settle_after: Duration,
     ) -> Option<Arc<Listener>> {
+        if reader.added.only_observes {
+            let has_certificate =
+                backend.tls.iter().any(|tls| tls.cert_file.is_some()) || reader.url_tls.has_certificate();
+            observing::refuse_lending(reader, &self.places, &backend.places, has_certificate);
+        }
         let upstream = Upstream {
             url: url.clone(),
             tls: tls::towards(reader, &backend.places, url, backend.tls.as_ref(), alpn)?,
@@ -315,7 +328,8 @@ pub(super) fn keys_of(word: &'static str, about: &'static str, keys: fn() -> Vec
         example: Some(word),
     };
     let at = 2.min(all.len());
-    all.splice(at..at, [protocol].into_iter().chain(Access::keys(word)));
+    let shared = [vec![protocol], observing::keys(word), Access::keys(word)];
+    all.splice(at..at, shared.into_iter().flatten());
     all
 }
 
@@ -368,6 +382,7 @@ fn read_one<S>(
     reader.shown.push(word);
     // After a problem, the configuration is not used.
     reader.access = Access::read(reader, &map).unwrap_or_default();
+    observing::read(reader, &map);
     (protocol.read)(reader, &map)
 }
 

@@ -26,6 +26,7 @@ mod key;
 mod kinds;
 mod listener;
 mod locks;
+mod observing;
 mod own_password;
 mod paths;
 mod problem;
@@ -74,6 +75,7 @@ pub use self::listener::{
     Configured, Listener, ListenerKeys, ProtocolEntry, Upstream, UpstreamKeys, settle_after,
 };
 pub use self::locks::LockService;
+pub(crate) use self::observing::RuleList;
 pub(crate) use self::own_password::OwnPassword;
 pub use self::problem::{At, Problem, Problems};
 pub use self::process::{Admin, Log, LogFormat};

@@ -8,6 +8,7 @@ use ipnet::IpNet;
 use super::key::Section;
 use super::kinds::{Choice, List, Optional, Placed};
 use super::listener::ListenerKeys;
+use super::observing;
 use super::problem::At;
 use super::reader::{Places, Reader};
 use super::shape::Form;
@@ -31,8 +32,8 @@ section! {
         /// What happens to a write without a token. deny refuses it. pass lets it through. pass_until_fenced
         /// lets it through until the first token was seen for the resource.
         missing: Choice<Missing> = "deny",
-        /// enforce refuses what must not pass. observe lets everything through, and only counts and logs what
-        /// enforce would have refused.
+        /// enforce refuses what must not pass. observe lets the rule's requests through, and `fencegate traffic` shows
+        /// what enforce would have refused. At a listener with mode: observe, each rule observes.
         mode: Choice<Mode> = "enforce",
         /// How long a request with a higher token may wait until older writes have ended. If left out,
         /// settle_after plus 5s. With commit_point: first_byte, the listener's idle_timeout is added.
@@ -149,7 +150,7 @@ impl TermKeys {
             index,
             allow: self.allow.clone(),
             missing: self.missing,
-            mode: self.mode,
+            mode: observing::mode_of_rule(reader, &self.places, self.mode),
             drain_timeout: self.checked_drain_timeout(reader, drain),
             ..RuleTerms::default()
         }
@@ -242,7 +243,7 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
     read: &[ReadRule<K, F>],
     build: impl Fn(&K, Box<[F]>, RuleTerms) -> R,
 ) -> (Vec<R>, Vec<(At, Fenced)>) {
-    if !listener.places.has("rules") {
+    if !listener.places.has("rules") && !reader.added.only_observes {
         let message = format!("{} has no rules: nothing is fenced", listener.places.name());
         reader.warn(listener.places.at, message);
     }

@@ -4,6 +4,7 @@
 //! until somebody decides that connections can follow it. An entry stands for the keys below it too.
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use serde_json::Value;
 
@@ -12,6 +13,7 @@ const COMPARED_ELSEWHERE: &[&str] = &[
     "name",
     "bind",
     "protocol",
+    "mode",
     "allow",
     "lock_down",
     "advertise",
@@ -71,11 +73,12 @@ const OF_REQUESTS: &[&str] = &[
 ];
 
 /// JSON pointers to the keys that count also for a request that is under way. The safest value since the request's start decides.
-const OF_SETTLING: [&str; 4] = [
+const OF_SETTLING: [&str; 5] = [
     "/upstream/settle_after",
     "/upstream/after_close",
     "/upstream/proof",
     "/upgrades",
+    "/mode",
 ];
 
 /// The values of one listener, each with its key.
@@ -86,6 +89,8 @@ pub(crate) struct SessionKeys {
     pub(crate) of_settling: [Option<Value>; OF_SETTLING.len()],
     /// The other keys of each rule, such as the token's place and format.
     pub(crate) of_rules: BTreeSet<BTreeSet<String>>,
+    /// Of all values.
+    pub(crate) digest: u64,
 }
 
 impl SessionKeys {
@@ -93,6 +98,7 @@ impl SessionKeys {
     pub(crate) fn of(listener: &Value) -> SessionKeys {
         let mut keys = SessionKeys {
             of_settling: OF_SETTLING.map(|key| listener.pointer(key).cloned()),
+            digest: BuildHasherDefault::<DefaultHasher>::default().hash_one(listener),
             ..SessionKeys::default()
         };
         let members = listener.as_object().into_iter().flatten();

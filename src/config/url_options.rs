@@ -21,6 +21,14 @@ pub(super) struct UrlTls {
     pub(super) waives_name: bool,
 }
 
+impl UrlTls {
+    /// Whether the URL names a certificate for the gate.
+    pub(super) fn has_certificate(&self) -> bool {
+        let [_ca_file, cert_file, _key_file] = &self.files;
+        cert_file.is_some()
+    }
+}
+
 /// Each key under `tls`, and the options that stand for it.
 pub(super) const FILES: [(&str, &str); 3] = [
     ("ca_file", "sslrootcert sslca sslcacerts sslcafile serversslcert"),

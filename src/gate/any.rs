@@ -20,6 +20,7 @@ use crate::decide::proof::{self, Case};
 use crate::decide::rules::{Rename, Renaming, RuleTerms};
 use crate::gate::upstream::{Amiss, Finding, OwnLogin};
 use crate::net::Watched;
+use crate::observe::recent::traffic::ListenerTraffic;
 use crate::observe::{Decisions, UpstreamLevels};
 
 /// A listener's settings, of any protocol.
@@ -174,6 +175,14 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn upstream_levels(&self) -> Option<UpstreamLevels> {
         None
     }
+    /// The requests that it has observed, refused or left unmatched.
+    #[doc(hidden)]
+    fn traffic(&self) -> Option<ListenerTraffic> {
+        None
+    }
+    /// Forgets these requests.
+    #[doc(hidden)]
+    fn reset_traffic(&self) {}
     /// Drops what all gates know about older and newer primaries. It blocks the thread. `None` if the listener has a
     /// single server.
     #[doc(hidden)]

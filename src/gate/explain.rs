@@ -86,6 +86,9 @@ impl Lines {
         let decision = match claims.verdict() {
             Verdict::Pass if claims.has_foreign_read() => unit.foreign().to_owned(),
             Verdict::Pass => passes.to_owned(),
+            Verdict::Observe if rule.is_none() => {
+                claims.objection().map_or_else(compared, refused) + OBSERVED_BY_LISTENER
+            }
             Verdict::Observe => claims.objection().map_or_else(compared, refused) + unit.observed(),
             Verdict::Compare => compared(),
             Verdict::Refuse(objection) => refused(objection),
@@ -157,6 +160,10 @@ impl Lines {
         let _ = writeln!(self.0, "{label:<10}{what}");
     }
 }
+
+/// Follows the refusal that an enforcing listener would give.
+const OBSERVED_BY_LISTENER: &str =
+    "; the listener only observes: this is counted and logged, and it goes through";
 
 pub(super) const NO_BODY: &str = "a body is only for a listener that speaks HTTP; leave it out";
 

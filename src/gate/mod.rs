@@ -21,6 +21,7 @@ mod session_state;
 mod sessions;
 mod siblings;
 mod successors;
+mod traffic;
 mod typed;
 pub mod upstream;
 
@@ -56,6 +57,7 @@ use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::{Mode, Rules, take_over_all};
 use crate::marks::keeper::{CurrentKeeper, WaitLimit};
 use crate::net::Watched;
+use crate::observe::recent::traffic::Traffic;
 use crate::observe::{Decisions, Metrics, UpstreamFailures};
 
 /// A configuration from whose listeners gates can be made.
@@ -262,6 +264,8 @@ pub struct Gate<P: Protocol> {
     /// The counters of each rule, by its index. If some requests fall under no rule, their counters come
     /// last.
     decisions: Vec<Decisions>,
+    /// The requests that it has observed, refused or left unmatched.
+    pub(crate) traffic: Arc<Traffic>,
 }
 
 impl<P: Protocol> Gate<P> {
@@ -280,7 +284,7 @@ impl<P: Protocol> Gate<P> {
         let metrics = &context.metrics;
         let decisions = |rule: &str, mode: Mode| metrics.decisions(&listener.name, rule, mode.as_str());
         let by_rule = rules.terms().map(|rule| decisions(&rule.name, rule.mode));
-        let unmatched = (!rules.take_all()).then(|| decisions("", Mode::Enforce));
+        let unmatched = (!rules.take_all()).then(|| decisions("", listener.mode()));
         let slots_before = before
             .first()
             .map(|before| (&before.listener.upstream, &before.slots));
@@ -297,6 +301,7 @@ impl<P: Protocol> Gate<P> {
         });
         Gate {
             following,
+            traffic: traffic::record_for(&listener, &**rules, replaced.copied()),
             sessions: Arc::default(),
             successors: ArcSwap::default(),
             siblings: OnceLock::new(),
@@ -371,6 +376,7 @@ impl<P: Protocol> Gate<P> {
     /// The store has worked on so many fenced writes for this time, and could not give proof for them.
     #[inline]
     pub(crate) fn check_duration(&self, writes: u64, took: Duration, client: IpAddr) {
+        self.traffic.note_write_time(took);
         let settle_after = self.listener.upstream.settle_after;
         if took > settle_after {
             self.decisions(None)

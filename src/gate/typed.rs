@@ -22,6 +22,7 @@ use crate::decide::proof::Case;
 use crate::decide::rules::{Former, Mode, Rename, Renaming, RuleTerms, Rules, take_over_all};
 use crate::gate::upstream::{Amiss, Finding, OwnLogin};
 use crate::net::Watched;
+use crate::observe::recent::traffic::ListenerTraffic;
 use crate::observe::{Decisions, UpstreamLevels};
 
 impl<P: Protocol> Settings for TypedSettings<P> {
@@ -192,6 +193,14 @@ impl<P: Protocol> AnyGate for Gate<P> {
 
     fn upstream_levels(&self) -> Option<UpstreamLevels> {
         Some(self.slots.levels())
+    }
+
+    fn traffic(&self) -> Option<ListenerTraffic> {
+        Some(self.traffic_report())
+    }
+
+    fn reset_traffic(&self) {
+        self.traffic.reset();
     }
 
     fn forget_primary(&self) -> Option<Result<(), String>> {

@@ -1,11 +1,13 @@
 //! The latest refusals and hand-overs, for an operator who looks after an incident. They are kept also while
 //! no client listens to the events: in memory only, and in bounded numbers. No decision depends on them.
+//! `recent/traffic/` counts the same refusals by their kinds, together with the requests that are observed or unmatched.
 //!
 //! A reader holds a lock only to copy pointers. It searches and sorts after that, so requests don't wait for
 //! a search.
 
 mod fair;
 mod timeline;
+pub(crate) mod traffic;
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;

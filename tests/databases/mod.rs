@@ -31,6 +31,7 @@ mod living_sessions;
 mod lock_names;
 mod mysql;
 mod mysql_passwords;
+mod observing;
 mod operating;
 mod outages;
 mod own_logins;

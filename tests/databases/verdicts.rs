@@ -1,7 +1,8 @@
 //! One table of cases runs through all five protocols, and through `fencegate explain` for each of them.
 //!
 //! Each case has one rule with two fences, `a` and `b`, and one write. The test looks at what the client is
-//! told, at what the store has got, and at the decision that the gate counts.
+//! told, at what the store has got, and at the decision that the gate counts. A listener that only observes must
+//! report the same refusals.
 
 use std::io::Read;
 
@@ -9,6 +10,7 @@ use crate::databases::database::{Database, insert};
 use crate::harness::gate::sessions::{self, Backend, Manners};
 use crate::harness::gate::{Front, Gate, Setup, Stub, ask, wait_until};
 use crate::harness::redis;
+use crate::traffic;
 
 struct Case {
     /// Further keys of the rule.
@@ -83,7 +85,8 @@ const CASES: &[Case] = &[
 trait Protocol {
     /// Where the rule finds the token with this letter.
     fn source(&self, letter: &str) -> String;
-    fn start(&self, rule: &str) -> Gate;
+    fn setup(&self, rule: &str) -> Setup;
+    fn port(&self) -> u16;
     /// Sends one write. The error is the text of the refusal.
     fn write(&self, gate: &Gate, tokens: &[(&str, &str)]) -> Result<(), String>;
     /// How many writes the store has got.
@@ -102,7 +105,7 @@ fn run(protocol: &dyn Protocol) {
         };
         let fences = [fence("one", "a"), fence(case.second, "b")].join(", ");
         let rule = format!("name: all, {} fences: [{fences}]", case.keys);
-        let gate = protocol.start(&rule);
+        let gate = protocol.setup(&rule).start(protocol.port());
         if case.mark > 0 {
             gate.raise("one", case.mark);
         }
@@ -137,7 +140,28 @@ fn run(protocol: &dyn Protocol) {
                 "{about}: {text}"
             );
         }
+        if !case.keys.contains("observe") {
+            observe(protocol, case, &rule, &tokens);
+        }
     }
+}
+
+/// A listener that only observes lets the write land, and reports the refusal of the enforcing one.
+fn observe(protocol: &dyn Protocol, case: &Case, rule: &str, tokens: &[(&str, &str)]) {
+    let setup = protocol.setup(rule).listener(traffic::OBSERVE);
+    let gate = setup.start(protocol.port());
+    if case.mark > 0 {
+        let mark = case.mark.to_string();
+        let second = if case.second == "one" { &mark } else { "1" };
+        protocol.write(&gate, &[("a", &mark), ("b", second)]).unwrap();
+    }
+    let before = protocol.landed();
+    assert_eq!(protocol.write(&gate, tokens), Ok(()), "{rule}, {tokens:?}");
+    assert_eq!(protocol.landed(), before + 1, "{rule}, {tokens:?}");
+    let mut reasons = traffic::reasons(&gate);
+    // A login counts beside its statement.
+    reasons.dedup();
+    assert_eq!(reasons, Vec::from_iter(case.outcome.err()), "{rule}, {tokens:?}");
 }
 
 fn listed(rule: &str) -> String {
@@ -158,9 +182,13 @@ impl Protocol for Stub {
         format!("header: Token-{letter}")
     }
 
-    fn start(&self, rule: &str) -> Gate {
+    fn port(&self) -> u16 {
+        self.port
+    }
+
+    fn setup(&self, rule: &str) -> Setup {
         let rule = format!("match: {{ path: '/{{*all}}' }}, {rule}");
-        Setup::rules(&listed(&rule)).front(Front::Http1).start(self.port)
+        Setup::rules(&listed(&rule)).front(Front::Http1)
     }
 
     fn write(&self, gate: &Gate, tokens: &[(&str, &str)]) -> Result<(), String> {
@@ -192,8 +220,12 @@ impl Protocol for redis::Server {
         format!(r"connection: true, pattern: '{letter}=(\w+)'")
     }
 
-    fn start(&self, rule: &str) -> Gate {
-        redis::setup(&listed(&format!("match: {{ keys: '*' }}, {rule}"))).start(self.port)
+    fn port(&self) -> u16 {
+        self.port
+    }
+
+    fn setup(&self, rule: &str) -> Setup {
+        redis::setup(&listed(&format!("match: {{ keys: '*' }}, {rule}")))
     }
 
     fn write(&self, gate: &Gate, tokens: &[(&str, &str)]) -> Result<(), String> {
@@ -234,8 +266,12 @@ impl Protocol for Backend {
         format!("proxy_tlv: 0xE{letter}")
     }
 
-    fn start(&self, rule: &str) -> Gate {
-        sessions::tcp(&listed(rule)).start(self.port)
+    fn port(&self) -> u16 {
+        self.port
+    }
+
+    fn setup(&self, rule: &str) -> Setup {
+        sessions::tcp(&listed(rule))
     }
 
     fn write(&self, gate: &Gate, tokens: &[(&str, &str)]) -> Result<(), String> {
@@ -266,8 +302,12 @@ impl Protocol for Database {
         format!("SOURCE: fencegate.{letter}")
     }
 
-    fn start(&self, rule: &str) -> Gate {
-        self.setup_with(&[rule]).start(self.port)
+    fn port(&self) -> u16 {
+        self.port
+    }
+
+    fn setup(&self, rule: &str) -> Setup {
+        self.setup_with(&[rule])
     }
 
     fn write(&self, gate: &Gate, tokens: &[(&str, &str)]) -> Result<(), String> {

@@ -171,6 +171,14 @@ impl DatabaseRules {
         from: &Sender<'_>,
         claims: &mut Claims,
     ) -> Option<&DatabaseRule> {
+        let rule = self.extract_claims(login, from, claims);
+        if self.former.only_observes {
+            claims.waive();
+        }
+        rule
+    }
+
+    fn extract_claims(&self, login: &Login, from: &Sender<'_>, claims: &mut Claims) -> Option<&DatabaseRule> {
         claims.clear();
         let Some(rule) = self.rule_of(login) else {
             self.meet_no_rule(login, claims);
@@ -222,7 +230,8 @@ impl DatabaseRules {
 
     /// Whether some enforcing rule would find a token in this login.
     fn finds_token(&self, login: &Login) -> bool {
-        let mut enforcing = self.samples().filter(|rule| rule.mode == super::Mode::Enforce);
+        let enforces = |rule: &&DatabaseRule| rule.mode == super::Mode::Enforce || self.former.only_observes;
+        let mut enforcing = self.samples().filter(enforces);
         enforcing.any(|rule| {
             login.said(Label::Tokens, Some(rule)) != FieldValue::Nothing
                 || rule.tokens(login).any(|token| token != Sent::Nothing)

@@ -12,7 +12,7 @@ use parking_lot::RwLock;
 
 use super::overlap::Renaming;
 use super::shortcuts::Shortcuts;
-use super::{Domains, Guards, ListOptions, RuleTerms, Rules, Scope};
+use super::{Action, Domains, Guards, ListOptions, Policy, RuleTerms, Rules, Scope};
 
 /// The rules of earlier configurations, each with what became of its names. More can be added, but only
 /// while no request is fenced.
@@ -24,6 +24,8 @@ pub struct Former<R> {
     pub(super) shortcuts: Shortcuts,
     pub(crate) guards: Arc<Guards>,
     scopes: Box<[Scope]>,
+    /// The listener has `mode: observe`.
+    pub(crate) only_observes: bool,
     /// For each rule of a database, its own statements that need no token.
     pub(crate) harmless: Box<[Vec<String>]>,
     /// The domains of an HTTP listener with the key `s3`.
@@ -57,6 +59,7 @@ impl<R> Former<R> {
             shortcuts: Shortcuts::default(),
             guards,
             scopes: Box::default(),
+            only_observes: false,
             harmless: Box::default(),
             s3: None,
             http: ListOptions::default(),
@@ -71,6 +74,24 @@ impl<R> Former<R> {
             scopes: scopes.collect(),
             ..self
         }
+    }
+
+    /// For the rules of a listener that may only observe.
+    pub(crate) fn observing(self, only_observes: bool) -> Self {
+        Former {
+            only_observes,
+            ..self
+        }
+    }
+
+    /// Whether one of the present rules enforces its fences, or would if its listener did.
+    pub(super) fn would_enforce(&self, rule: &RuleTerms) -> bool {
+        rule.enforces() || self.only_observes && rule.action == Action::Fence
+    }
+
+    /// What really happens to the requests that have this policy.
+    pub(super) fn applied(&self, policy: Policy) -> Policy {
+        if self.only_observes { Policy::Pass } else { policy }
     }
 
     /// For the rules of an HTTP listener.

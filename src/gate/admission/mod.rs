@@ -160,10 +160,12 @@ pub(crate) fn observe(
 ) -> Option<Refusal> {
     if let Some(objection) = observer.objection {
         decisions.count_refused(objection.reason(), true);
+        if objection.reason() == Reason::UnmatchedWrite {
+            decisions.count_unfenced();
+        }
         return Some(Refusal::objected(objection, claims));
     }
-    let own = claims.all().filter(|claim| claim.rule == observer.rule);
-    let asks: Asks<'_> = own.map(ask).collect();
+    let asks: Asks<'_> = claims.observed_by(observer).map(ask).collect();
     // Another rule's claims may stand for all of this rule's.
     (!asks.is_empty()).then(|| observe_asks(keeper, &asks, decisions))?
 }

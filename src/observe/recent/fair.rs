@@ -4,6 +4,8 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use foldhash::fast::RandomState;
+
 /// Names a share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub(super) struct Share(pub(super) u64);
@@ -11,7 +13,7 @@ pub(super) struct Share(pub(super) u64);
 /// A map of at most `entries_max` entries. No change walks through all of them.
 #[derive(Debug)]
 pub(super) struct FairMap<V> {
-    entries: HashMap<u64, Slot<V>>,
+    entries: HashMap<u64, Slot<V>, RandomState>,
     shares: HashMap<Share, KeysByTick>,
     /// The shares by their size, then by the age of their oldest entry. The last share loses next.
     ranks: BTreeSet<(usize, Reverse<u64>, Share)>,
@@ -32,7 +34,7 @@ struct Slot<V> {
 impl<V> FairMap<V> {
     pub(super) fn new(entries_max: usize) -> FairMap<V> {
         FairMap {
-            entries: HashMap::new(),
+            entries: HashMap::default(),
             shares: HashMap::new(),
             ranks: BTreeSet::new(),
             tick: 0,
@@ -44,17 +46,36 @@ impl<V> FairMap<V> {
         self.entries.get(&key).map(|slot| &slot.value)
     }
 
+    /// A cheaper [`FairMap::touch`] for an entry that exists. The ages of the entries only matter once the map is full.
+    pub(super) fn get_unless_full(&mut self, key: u64) -> Option<&mut V> {
+        let has_room = self.entries.len() < self.entries_max;
+        let slot = self.entries.get_mut(&key).filter(|_| has_room)?;
+        Some(&mut slot.value)
+    }
+
     pub(super) fn values(&self) -> impl Iterator<Item = &V> {
         self.entries.values().map(|slot| &slot.value)
     }
 
     /// Makes an entry the newest of `share`. `new` gives its value if the entry doesn't exist.
     pub(super) fn touch(&mut self, key: u64, share: Share, new: impl FnOnce() -> V) -> &mut V {
+        self.touch_and(key, share, new, drop)
+    }
+
+    /// The same. `lose` gets the value that makes room.
+    pub(super) fn touch_and(
+        &mut self,
+        key: u64,
+        share: Share,
+        new: impl FnOnce() -> V,
+        lose: impl FnOnce(V),
+    ) -> &mut V {
         let value = self.remove(key).unwrap_or_else(new);
         if self.entries.len() >= self.entries_max
             && let Some((_, Reverse(oldest), largest)) = self.ranks.last().copied()
+            && let Some(lost) = self.remove(self.shares[&largest][&oldest])
         {
-            self.remove(self.shares[&largest][&oldest]);
+            lose(lost);
         }
         self.tick += 1;
         let tick = self.tick;

@@ -6,14 +6,15 @@ use std::net::IpAddr;
 
 use super::Settings;
 use super::answer::Answer;
-use super::request::refuse_upgrade;
 use crate::config::{Credentials, Listener};
 use crate::decide::rules::verdict::Verdict;
 use crate::decide::rules::why::{came, origin};
 use crate::decide::rules::{AnyRule, Content, Judged, Reads, Request, Rule, Scratch, Sender, is_field_name};
 use crate::gate::{Asked, Lines, Unit};
 use crate::wire::body::Body;
-use crate::wire::http1::{Framing, HeaderStorage, RequestHead, parse_request, write_request_head};
+use crate::wire::http1::{
+    Framing, HeaderStorage, RequestHead, parse_request, parse_request_with, write_request_head,
+};
 
 /// The request that is asked about.
 #[derive(Clone, Copy)]
@@ -143,9 +144,11 @@ fn read<'h, 'b>(
     if head.len() > settings.keys.limits.max_header_bytes {
         return Err(Answer::too_large());
     }
-    let head = parse_request(head.as_bytes(), storage)?;
-    refuse_upgrade(&head, settings)?;
-    Ok(head)
+    let head = parse_request_with(head.as_bytes(), storage, settings.flaws())?;
+    match settings.flaw_of(&head) {
+        Some((reason, detail)) if !settings.only_observes() => Err(Answer::new(reason, detail)),
+        Some(_) | None => Ok(head),
+    }
 }
 
 /// Adds what the rules say, and leaves the claims in the scratch. Returns whether the request is a write.
@@ -173,6 +176,9 @@ fn judge(
         Content::Whole(&body)
     };
     let judged = settings.extract(&request, content, scratch);
+    if settings.only_observes() {
+        settings.waive_flaw_of(head, &mut scratch.claims);
+    }
     let taken = trace(settings, (&request, content), judged, lines);
     if taken.is_some_and(Rule::reads_body) && is_too_large {
         lines.add(

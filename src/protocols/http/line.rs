@@ -12,6 +12,8 @@ pub(super) struct Line {
     text: [u8; METHOD_BYTES_MAX + PATH_BYTES_MAX],
     method: usize,
     path: usize,
+    /// The bucket of S3, if the request has it in its host name.
+    bucket: String,
     pub(super) stated: Stated,
 }
 
@@ -26,6 +28,7 @@ impl Default for Line {
             text: [0; METHOD_BYTES_MAX + PATH_BYTES_MAX],
             method: 0,
             path: 0,
+            bucket: String::new(),
             stated: Stated::default(),
         }
     }
@@ -53,7 +56,17 @@ impl Line {
     /// Forgets the request, before the head of the next one is read.
     pub(super) fn clear(&mut self) {
         (self.method, self.path) = (0, 0);
+        self.bucket.clear();
         self.stated.clear();
+    }
+
+    pub(super) fn note_bucket(&mut self, bucket: &str) {
+        self.bucket
+            .push_str(&bucket[..bucket.floor_char_boundary(PATH_BYTES_MAX)]);
+    }
+
+    pub(super) fn bucket(&self) -> Option<&str> {
+        Some(&*self.bucket).filter(|bucket| !bucket.is_empty())
     }
 
     /// The method; `None` if no head was read.

@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::answer::Answer;
 use crate::base::Reason;
 use crate::config::{Listener, Target};
+use crate::gate::admission::Refusal;
 use crate::wire::http1::{RequestHead, ResponseHead};
 
 /// The gate's address, as the client of one request has named it.
@@ -125,15 +126,27 @@ pub fn refusal(status: u16, is_sent: bool, doubtful: bool) -> Answer {
         true => "The store may have applied the write",
         false => "The write was not applied",
     };
-    let detail = format!(
+    Answer {
+        in_doubt,
+        ..Answer::new(Reason::NotAllowed, detail(status, outcome))
+    }
+}
+
+/// For the log, if the write's rule only observes.
+#[cold]
+pub(super) fn observed(status: u16) -> Refusal {
+    Refusal::new(
+        Reason::NotAllowed,
+        detail(status, "The client has got the redirect"),
+    )
+}
+
+fn detail(status: u16, outcome: &str) -> String {
+    format!(
         "the store redirects this write ({status}) past the gate, where no token is compared. {outcome}. \
          Point upstream.url at the server that takes the write. For a cluster such as WebHDFS, use hold --catch and a tcp \
          listener with upstream.destinations. `redirects: pass` is safe only if the redirect leads to this gate"
-    );
-    Answer {
-        in_doubt,
-        ..Answer::new(Reason::NotAllowed, detail)
-    }
+    )
 }
 
 impl<'a> Place<'a> {

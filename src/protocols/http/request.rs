@@ -1,13 +1,14 @@
-//! What the gate keeps of a request's head after it has read the head.
+//! What the gate keeps of a request's head after it has read the head, and which heads it refuses by their form.
 
-use super::answer::Answer;
 use super::body_end::{BodyEnd, Payload};
+use super::site::OTHER_HOST;
 use super::{Settings, Upgrades};
 use crate::base::Reason;
 use crate::base::buf::BUF_MIN;
 use crate::base::field::is_named;
+use crate::decide::rules::verdict::Claims;
 use crate::decide::rules::{RuleSet, SAFE_METHODS};
-use crate::wire::http1::{Framing, RequestHead, Version};
+use crate::wire::http1::{Flaws, Framing, RequestHead, Version};
 use crate::wire::report::{Access, Fencing};
 
 /// What an exchange needs to know of a request. It is small, because it lives as long as the exchange.
@@ -107,6 +108,11 @@ impl Facts {
         }
     }
 
+    /// Whether it is a write for the store, and not only a claim for one.
+    pub(super) fn writes_to_store(&self) -> bool {
+        self.write && !self.claims
+    }
+
     /// Whether the request can be sent again if the first try gets no answer. That holds for reads without a
     /// body. Their head is kept until the answer comes, and a large one would take room that the answer
     /// needs.
@@ -119,14 +125,36 @@ impl Facts {
 /// The largest head that is kept for a second try.
 const REPEATED_HEAD_MAX: usize = 2 * BUF_MIN;
 
-/// Refuses a request for another protocol, unless the listener allows it.
-///
-/// # Errors
-/// The answer.
-pub fn refuse_upgrade(head: &RequestHead<'_, '_>, settings: &Settings) -> Result<(), Answer> {
-    if head.wants_upgrade && settings.keys.upgrades == Upgrades::Refuse {
-        let detail = "an upgraded connection can't be fenced";
-        return Err(Answer::new(Reason::UpgradeRefused, detail));
+impl Settings {
+    /// Why an enforcing listener refuses a request before it asks any rule.
+    #[inline]
+    pub(super) fn flaw_of(&self, head: &RequestHead<'_, '_>) -> Option<(Reason, &'static str)> {
+        if let Some(detail) = head.flaw {
+            return Some((Reason::BadRequest, detail));
+        }
+        if head.wants_upgrade && self.keys.upgrades == Upgrades::Refuse {
+            return Some((Reason::UpgradeRefused, "an upgraded connection can't be fenced"));
+        }
+        let detail = "the Host field is missing, and S3 needs it to tell the bucket";
+        (head.host.is_empty() && self.keys.s3.is_some()).then_some((Reason::BadRequest, detail))
     }
-    Ok(())
+
+    /// How the listener reads heads.
+    #[inline]
+    pub(super) fn flaws(&self) -> Flaws {
+        match self.only_observes() {
+            true => Flaws::Noted,
+            false => Flaws::Refused,
+        }
+    }
+
+    /// For a listener that only observes. A flaw of the head counts in place of what the rules say.
+    #[inline(never)]
+    pub(super) fn waive_flaw_of(&self, head: &RequestHead<'_, '_>, claims: &mut Claims) {
+        if let Some((reason, detail)) = self.flaw_of(head) {
+            claims.waive_flaw(reason, detail);
+        } else if claims.objection().is_none() && self.site().is_some_and(|site| site.refuses(head.host)) {
+            claims.waive_flaw(Reason::NotAllowed, OTHER_HOST);
+        }
+    }
 }

@@ -22,15 +22,20 @@ pub(super) struct Site<'s> {
 }
 
 impl Site<'_> {
+    /// Whether a client that has named the gate as `gate` has signed for another site.
+    pub(super) fn refuses(self, gate: &str) -> bool {
+        self.is_signed && after_host(&format!("http://{gate}"), self.host) != Some("")
+    }
+
     /// Changes a head that the gate has written. Its client has named the gate as `gate`.
     ///
     /// # Errors
     /// The client has signed for another site, or for a bucket in the host.
     pub(super) fn name_in(self, head: &mut Vec<u8>, gate: &str) -> Result<(), Answer> {
         if self.is_signed {
-            return match after_host(&format!("http://{gate}"), self.host) {
-                Some("") => Ok(()),
-                _ => Err(Answer::new(Reason::NotAllowed, OTHER_HOST)),
+            return match self.refuses(gate) {
+                true => Err(Answer::new(Reason::NotAllowed, OTHER_HOST)),
+                false => Ok(()),
             };
         }
         let own = format!("{}://{}", if self.has_tls { "https" } else { "http" }, self.host);
@@ -124,7 +129,7 @@ fn after_host<'u>(url: &'u str, host: &str) -> Option<&'u str> {
         .then_some(rest)
 }
 
-const OTHER_HOST: &str = "the request must have the store's name in Host, as in upstream.host, and the bucket in its path; \
+pub(super) const OTHER_HOST: &str = "the request must have the store's name in Host, as in upstream.host, and the bucket in its path; \
     use the gate as an HTTP proxy, or hold --catch";
 
 #[cfg(test)]

@@ -21,6 +21,8 @@ pub struct ErrorReply {
     pub command: Option<String>,
     /// The start of the refused key, if it is known.
     pub key: Option<Box<str>>,
+    /// The command may write keys that it doesn't name.
+    pub has_undeclared_keys: bool,
     /// The command would have changed the refusal's resource.
     pub write: bool,
     /// The server runs, but the gate's settings don't fit it. No retry helps, so this is no outage.
@@ -45,6 +47,7 @@ impl ErrorReply {
             rule,
             command: None,
             key: None,
+            has_undeclared_keys: false,
             write: false,
             is_misconfigured: false,
         }

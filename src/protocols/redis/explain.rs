@@ -171,8 +171,10 @@ fn ask(listener: &Listener, settings: &Settings, words: &[&[u8]]) -> Result<(Arc
 fn decision(settings: &Settings, claims: &Claims) -> String {
     let rules = &settings.rules.rules;
     let observed = claims.observers().filter_map(|observer| {
-        let (rule, reason) = (&rules[observer.rule].name, observer.objection?.reason().as_str());
-        Some(format!("; rule {rule} observes, and would refuse it ({reason})"))
+        let reason = observer.objection?.reason().as_str();
+        let who = observer.rule.map(|rule| format!("rule {}", rules[rule].name));
+        let who = who.as_deref().unwrap_or("the listener");
+        Some(format!("; {who} observes, and would refuse it ({reason})"))
     });
     let without_token = claims.enforced().filter(|claim| claim.token.is_none());
     let mut decision = match claims.verdict() {

@@ -8,9 +8,9 @@ use super::warnings::{may_have_keys, warning_about_name, warning_about_passing, 
 use crate::base::url::Host;
 use crate::config::{
     ActionOrPass, Choice, Configured, Count, Cover, Credentials, File, Flag, Form, FormatKeys, Lint, Linted,
-    List, ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, SentinelKeys, TermKeys, Text,
-    TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, fences_of, settle_after, warn_of_hidden,
-    warn_of_shadows, warning_about_resource,
+    List, ListenerKeys, Optional, Placed, Positive, ReadRule, Reader, RedisUrl, RuleList, SentinelKeys,
+    TermKeys, Text, TokenExpression, True, UnmatchedKeys, UpstreamKeys, build_rules, fences_of, settle_after,
+    warn_of_hidden, warn_of_shadows, warning_about_resource,
 };
 use crate::decide::rules::redis::{KeyPattern, KeyTemplate, RedisFence, RedisRule, RedisRules};
 use crate::decide::rules::{Action, Former, Reads, RuleTerms, Scope};
@@ -62,7 +62,7 @@ section! {
         /// What happens to keys that no rule matches, and to commands that write without naming a key.
         unmatched: UnmatchedKeys = "{}",
         /// The rules, in order. The first rule that takes a key counts for it.
-        rules: Optional<List<RuleKeys>> => "[{ name: orders, match: { keys: \"orders:{id}*\" }, resource: \"orders/{id}\", token: { connection: true } }]",
+        rules: Optional<RuleList<RuleKeys>> => "[{ name: orders, match: { keys: \"orders:{id}*\" }, resource: \"orders/{id}\", token: { connection: true } }]",
     }
 }
 
@@ -340,6 +340,8 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
     warn_of_hidden(reader, read, &rules, |first, later| {
         first.hidden_command(later, may_have_keys)
     });
+    let unmatched = [("writes", keys.unmatched.writes), ("reads", keys.unmatched.reads)];
+    reader.warn_of_observing_rules(&keys.places, &rules, &unmatched, Some("malformed tokens"));
     if let Some(credentials) = &backend.credentials {
         credentials.check_clients(reader, &keys.listener, &backend.places);
         rules
@@ -357,6 +359,7 @@ pub fn check(reader: &mut Reader, keys: RedisKeys) -> Option<Configured<Settings
                     rules: rules.into(),
                     unmatched: keys.unmatched,
                     former: Former::under(reader.guards())
+                        .observing(reader.added.only_observes)
                         .with_scopes(read.iter().map(|rule| rule.keys.scope)),
                 }
                 .with_shortcuts(),

@@ -6,6 +6,7 @@ mod record;
 mod reload;
 mod report;
 mod scope;
+mod traffic;
 mod uncompared;
 
 use std::net::SocketAddr;
@@ -44,6 +45,8 @@ use crate::wire::proxy::Header;
 pub struct Holder<'k, D: Dialect> {
     /// The session was started as read-only, because it has no token for its resources.
     pub is_read_only: bool,
+    /// An enforcing rule would have started it as read-only.
+    began_without_claims: bool,
     pub(super) proof_state: ProofState,
     pub(super) remote: Remote,
     current_gate: CurrentGate<Database<D>>,
@@ -92,6 +95,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         claims.object(Objection::new(fault, None));
         Holder {
             is_read_only: false,
+            began_without_claims: false,
             proof_state: ProofState::default(),
             remote: Remote::default(),
             login_deadline: Instant::now() + serving.gate.settings.limits.login_timeout,
@@ -220,6 +224,7 @@ impl<'k, D: Dialect> Holder<'k, D> {
         login.database = String::from_utf8_lossy(database).into_owned();
         (login.settings, self.has_unread_token) = (settings, false);
         self.judge();
+        self.began_without_claims = self.claims.verdict() == Verdict::Pass;
         self.scope = self.scope.or(Some(self.scope_of_rule()));
     }
 
@@ -253,8 +258,14 @@ impl<'k, D: Dialect> Holder<'k, D> {
         let (old, new) = (&self.claims, self.claims_of(login));
         match (old.is_enforced(), new.is_enforced()) {
             (true, true) => old.verdict() != new.verdict() || fences(old).ne(fences(&new)),
+            _ if self.only_observes() => old.verdict() != new.verdict() || observed(old).ne(observed(&new)),
             (was_enforced, is_enforced) => was_enforced != is_enforced,
         }
+    }
+
+    /// Whether the listener has `mode: observe`.
+    pub(crate) fn only_observes(&self) -> bool {
+        self.gate().listener.added.only_observes
     }
 
     /// The session's rule.
@@ -326,7 +337,9 @@ impl<'k, D: Dialect> Holder<'k, D> {
 
     /// A session that a rule lets pass without claims must have started as read-only.
     fn require_read_only(&mut self) {
-        if !self.is_read_only
+        let counts_as_read_only =
+            self.is_read_only || self.began_without_claims && !self.claims.is_enforced();
+        if !counts_as_read_only
             && !self.is_per_transaction()
             && self.claims.verdict() == Verdict::Pass
             && let Some(rule) = self.rule()
@@ -398,6 +411,8 @@ impl<'k, D: Dialect> Holder<'k, D> {
             peer: self.origin.via(),
             ..refusal.event(&self.gate().listener.name, self.origin.client(), self.keeper)
         };
+        self.gate()
+            .count_kind_of_refusal(self.subject(), self.claims.rule(), true, &event);
         let write = refusal.is_of_a_write(&self.claims);
         admission::report(&self.gate().metrics, self.keeper, &self.stated, write, event);
     }
@@ -422,6 +437,11 @@ pub(super) fn text_for_client(refusal: &Refusal) -> String {
 /// The resources whose marks a session is compared with, each with what the session presents.
 fn fences(claims: &Claims) -> impl Iterator<Item = (&str, Claim)> {
     claims.enforced().map(ask).map(|ask| (ask.name, ask.claim))
+}
+
+/// The same at a listener that only observes.
+fn observed(claims: &Claims) -> impl Iterator<Item = (&str, Claim)> {
+    claims.all().map(ask).map(|ask| (ask.name, ask.claim))
 }
 
 const PROXY_MAX: usize = 64 * 1024;

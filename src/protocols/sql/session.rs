@@ -52,7 +52,8 @@ pub struct Session<'k, D: Dialect> {
     pub(super) is_overdue: bool,
     /// When bytes last moved. The clock is read only if `idle_timeout` needs it.
     moved_at: Option<Instant>,
-    /// When the server last got fenced bytes that it has not answered. The clock is read only if proof may be lacking.
+    /// When the server last got bytes that it has not answered. The clock is read only for fenced bytes that may lack
+    /// proof, and for those that `fencegate traffic` counts.
     sent_at: Option<Instant>,
     /// Extends `idle_timeout` while the client reads its answers.
     reader: SlowReader,
@@ -351,8 +352,8 @@ impl<'k, D: Dialect> Session<'k, D> {
         self.was_at_rest = false;
         // A stop can begin as soon as the server has the statement.
         self.holder.tracked.set_at_rest(false);
-        if !self.outbox.is_empty() && self.holder.may_lack_proof() {
-            self.sent_at = flight.is_fenced_write().then(Instant::now);
+        if !self.outbox.is_empty() && (self.holder.may_lack_proof() || self.holder.is_counted()) {
+            self.sent_at = (flight.is_fenced_write() || self.holder.is_counted()).then(Instant::now);
         }
         match self.link.server.carry(flight, &mut self.outbox) {
             Sent::All | Sent::Part | Sent::Blocked => Ok(()),

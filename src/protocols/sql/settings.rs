@@ -356,8 +356,19 @@ pub fn check<O>(
     alpn: Alpn,
     options: O,
 ) -> Option<Configured<Settings<O>>> {
+    if !listener.places.has("rules") && !reader.added.only_observes {
+        let message = format!(
+            "{} has no rules; add one, or begin with mode: observe",
+            listener.places.name()
+        );
+        reader.problem(listener.places.at, message);
+    }
     let (rules, fences) = build_rules(reader, listener, server.settle_after, read, RuleKeys::build);
-    let mut former = Former::under(reader.guards()).with_scopes(read.iter().map(|rule| rule.keys.scope));
+    let unmatched = [("sessions", session.unmatched.writes)];
+    reader.warn_of_observing_rules(&listener.places, &rules, &unmatched, None);
+    let mut former = Former::under(reader.guards())
+        .observing(reader.added.only_observes)
+        .with_scopes(read.iter().map(|rule| rule.keys.scope));
     former.harmless = read
         .iter()
         .map(|rule| rule.keys.harmless_statements.clone().unwrap_or_default())

@@ -20,6 +20,7 @@ use crate::marks::keeper::{Cut, Flight, Keeper, Lost};
 use crate::net::{Alarm, Stream, linger};
 use crate::observe::events::Actor;
 use crate::observe::paced;
+use crate::observe::recent::traffic;
 use crate::observe::statement::Stated;
 use crate::report::server_id;
 use crate::wire::destination::{Answer, Destination};
@@ -176,8 +177,13 @@ impl Subject<'_> {
             left,
         )
         .await?;
+        let claims = &self.scratch.claims;
+        gate.traffic.note_resources(claims);
         if let Some(observed) = &entered.observed {
             gate.report(self.who, &self.stated, observed, true);
+        } else if gate.traffic.counts(claims) {
+            gate.traffic
+                .count_forwarded(traffic::Subject::Other, claims, true, self.who.client());
         }
         if self.scratch.claims.is_uncompared()
             && let Some(miss) = opening.judge(|opening, _| rule.miss(opening))

@@ -30,6 +30,7 @@ use crate::gate::admission::{self, Refusal};
 use crate::gate::upstream::{Amiss, Pool};
 use crate::gate::{self, Asked, CurrentGate, Origin, Protocol, TrackedSession};
 use crate::net::Stream;
+use crate::observe::recent::traffic;
 use crate::observe::statement::Stated;
 use crate::observe::{Decisions, events};
 
@@ -106,6 +107,7 @@ impl Gate {
             peer: who.via(),
             ..refusal.event(&self.listener.name, who.client(), &keeper)
         };
+        self.count_kind_of_refusal(traffic::Subject::Other, Some(0), true, &event);
         admission::report(&self.metrics, &keeper, stated, true, event);
     }
 }

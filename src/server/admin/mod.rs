@@ -22,6 +22,7 @@ mod recent;
 mod reload;
 mod remarks;
 mod serve;
+mod traffic;
 mod upstreams;
 
 use std::sync::Arc;
@@ -114,6 +115,8 @@ fn router(admin: Admin) -> Router {
         .route("/api/v1/fences/waiting", get(fences::waiting))
         .route("/api/v1/refusals", get(recent::refusals))
         .route("/api/v1/timelines", get(recent::timelines))
+        .route("/api/v1/traffic", get(traffic::show))
+        .route("/api/v1/traffic/reset", post(traffic::reset))
         .route("/api/v1/rules", get(listeners::rules))
         .route("/api/v1/explain", post(listeners::explain))
         .route("/api/v1/upstreams/check", post(listeners::check_upstreams))

@@ -43,6 +43,7 @@ const FILES: &[(&str, &str, &str)] = &[
     page_file!("request.js", SCRIPT),
     page_file!("rules.js", SCRIPT),
     page_file!("system.js", SCRIPT),
+    page_file!("traffic.js", SCRIPT),
 ];
 
 /// A route for each file.

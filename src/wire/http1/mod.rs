@@ -24,6 +24,7 @@ pub use body::{BodyError, BodyReader, Piece, check_trailers, trailer_fields};
 pub use head::{HeaderStorage, find_head_end};
 pub use httparse::Header;
 pub(crate) use repair::repair_response_head;
+pub(crate) use request::{Flaws, parse_request_with};
 pub use request::{RequestHead, parse_request};
 pub use response::{ResponseError, ResponseHead, parse_response};
 pub use write::{

@@ -5,7 +5,7 @@ use httparse::{Header, Request, Status};
 
 use super::fields::{Found, Side, bad, read_fields};
 use super::head::{HeaderStorage, blank_lines, ends_lines_with_crlf};
-use super::target::{read_host, read_target, same_place};
+use super::target::{check_characters, read_host, read_target, same_place};
 use super::{Framing, HeadError, Version};
 
 /// A request's head. Names, values and target are the bytes as they came.
@@ -31,6 +31,8 @@ pub struct RequestHead<'h, 'b> {
     pub host: &'b str,
     /// The client authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
+    /// Why [`parse_request`] would have refused it.
+    pub(crate) flaw: Option<&'static str>,
     pub(super) raw: &'b [u8],
     pub(super) found: Found<'b>,
 }
@@ -52,6 +54,28 @@ pub fn parse_request<'h, 'b>(
     head: &'b [u8],
     storage: &'h mut HeaderStorage<'b>,
 ) -> Result<RequestHead<'h, 'b>, HeadError> {
+    parse_request_with(head, storage, Flaws::Refused)
+}
+
+/// What happens to a head that the gate doesn't serve, although it is clear where its request ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Flaws {
+    Refused,
+    /// See [`RequestHead::flaw`].
+    Noted,
+}
+
+/// [`parse_request`], which may let a flaw pass.
+pub(crate) fn parse_request_with<'h, 'b>(
+    head: &'b [u8],
+    storage: &'h mut HeaderStorage<'b>,
+    flaws: Flaws,
+) -> Result<RequestHead<'h, 'b>, HeadError> {
+    let mut flaw = None;
+    let mut note = |error: HeadError| match flaws {
+        Flaws::Refused => Err(error),
+        Flaws::Noted => Ok(_ = flaw.get_or_insert(error.detail)),
+    };
     let raw = &head[blank_lines(head)..];
     if matches!(raw.first(), Some(b'\r' | b'\n')) {
         return Err(bad("blank lines instead of a request line"));
@@ -68,14 +92,24 @@ pub fn parse_request<'h, 'b>(
     if !ends_lines_with_crlf(raw, fields) {
         return Err(bad("a line ends with a bare LF"));
     }
-    refuse_method(method)?;
+    // The letter case is ignored, because some backends ignore it. A tunnel can't be fenced.
+    if method.eq_ignore_ascii_case("CONNECT") {
+        return Err(NOT_SERVED);
+    }
+    // It sends credentials back.
+    if method.eq_ignore_ascii_case("TRACE") {
+        note(NOT_SERVED)?;
+    }
+    if let Err(detail) = check_characters(path) {
+        note(bad(detail))?;
+    }
     let version = if minor == 0 { Version::V10 } else { Version::V11 };
     let target = read_target(method, path).map_err(bad)?;
     let found = read_fields(raw, fields, Side::Request, version)?;
     let host = match (found.host, version) {
         (Some(host), _) => host,
         (None, Version::V10) => target.authority.map_or("", |(authority, _)| authority),
-        (None, Version::V11) => return Err(bad("no Host")),
+        (None, Version::V11) => note(bad("no Host")).map(|()| "")?,
     };
     if let Some((authority, port)) = target.authority {
         read_host(authority.as_bytes()).map_err(bad)?;
@@ -95,6 +129,7 @@ pub fn parse_request<'h, 'b>(
         wants_upgrade: found.wants_upgrade,
         host,
         connection_auth: found.connection_auth,
+        flaw,
         raw,
         found,
     })
@@ -123,12 +158,7 @@ fn names_other_version(raw: &[u8]) -> bool {
     }
 }
 
-/// CONNECT makes a tunnel, which can't be fenced; TRACE sends credentials back. Letter case is ignored,
-/// because some backends ignore it.
-fn refuse_method(method: &str) -> Result<(), HeadError> {
-    if method.eq_ignore_ascii_case("CONNECT") || method.eq_ignore_ascii_case("TRACE") {
-        let (status, detail) = (501, "CONNECT and TRACE are not served");
-        return Err(HeadError { status, detail });
-    }
-    Ok(())
-}
+const NOT_SERVED: HeadError = HeadError {
+    status: 501,
+    detail: "CONNECT and TRACE are not served",
+};

@@ -52,6 +52,10 @@ listeners:
     protocol: tcp
     upstream: { url: "tcp://127.0.0.1:%(backend)d", settle_after: 5s }
     rules: [{ name: all, resource: queue, token: { preface: true } }]
+  - name: watched
+    bind: "127.0.0.1:%(watched)d"
+    upstream: { url: "http://127.0.0.1:%(backend)d", settle_after: 10m }
+    mode: observe
 """
 
 
@@ -68,7 +72,7 @@ class Stage:
         self.program, self.folder, self.cleanup = program, pathlib.Path(folder), cleanup
         backend = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Backend)
         threading.Thread(target=backend.serve_forever, daemon=True).start()
-        self.ports = {name: free_port() for name in ("admin", "http", "redis", "postgres", "mysql", "tcp")}
+        self.ports = {name: free_port() for name in ("admin", "http", "redis", "postgres", "mysql", "tcp", "watched")}
         (self.folder / "token").write_text(TOKEN)
         (self.folder / "fencegate.yaml").write_text(CONFIG % dict(self.ports, folder=folder, backend=backend.server_port))
         self.spawn("redis-server", "--port", "0", "--unixsocket", f"{folder}/redis", "--save", "")

@@ -6,6 +6,7 @@ With FENCEGATE_SCREENSHOTS=FOLDER it saves each screen: light, dark, and on a ph
 """
 
 import contextlib
+import itertools
 import os
 import subprocess
 import sys
@@ -199,6 +200,32 @@ def the_page_outlasts_a_crash_and_signs_out(page, stage):
     assert page.run("sessionStorage.length") == 0
 
 
+def traffic_shows_its_kinds_when_empty_and_with_hundreds(page, stage):
+    page.press("nav a", "Traffic")
+    page.see("tr", "PUT /logs/{id}", "would refuse: stale-token", "127.0.0.23")
+    page.see("tr", "SET orders:{id}*", "has refused: missing-token")
+    page.run("window.confirm = () => true")
+    page.press("button", "Begin a new report")
+    page.wait("document.querySelectorAll('tbody tr').length === 0")
+    page.see(".notice", "Not ready to enforce", "no rule has read a token in a write")
+    page.inspect("traffic-empty")
+    stage.put(23, "/logs/7", 9)
+    stage.put(23, "/logs/batch", 9)
+    page.see(".notice", "look unlike logs/7: logs/batch")
+    for first, second in itertools.product("abcdefghijklmnopqrst", "abcdefghijklmnopqrstuvwxy"):
+        assert stage.status("watched", "PUT", f"/api/{first}{second}/7/items") == 204
+    assert stage.status("watched", "PUT", "/<img%20src=x>/" + "long-name-" * 6) == 204
+    page.see("p", "The first 50 of 501 rows")
+    page.see(".notice", "watched: enforcing refuses 501 requests (unmatched-write)")
+    page.inspect("traffic")
+    page.press("a", "Show all")
+    page.wait("document.querySelectorAll('tbody tr').length === 502")
+    search(page, "IMG", 1)
+    assert not page.run("document.querySelectorAll('main img').length")
+    page.press("a", "Latest of these refusals")
+    page.see("tr", "PUT /", "unmatched-write", "Only observed")
+
+
 def action(label, client):
     return f"button[aria-label^='{label}'][aria-label$='127.0.0.{client}']"
 
@@ -229,6 +256,7 @@ STEPS = [
     lowering_needs_a_reason_and_the_name,
     rules_show_what_enforcing_would_refuse,
     a_token_that_nothing_compares_is_shown_with_the_nearest_rule,
+    traffic_shows_its_kinds_when_empty_and_with_hundreds,
     the_system_shows_what_is_down,
     tokens_that_went_back_are_named_with_their_cure,
     the_page_outlasts_a_crash_and_signs_out,

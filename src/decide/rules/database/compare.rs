@@ -33,7 +33,7 @@ impl Rules for DatabaseRules {
 
 impl DatabaseRules {
     fn compare(&self, before: &Self) -> Comparison {
-        let lists = [self, before].map(|list| (&list.rules[..], list.unmatched));
+        let lists = [self, before].map(|list| (&list.rules[..], list.former.applied(list.unmatched)));
         self.former.shortcuts.compare(&before.former.shortcuts, lists)
     }
 }

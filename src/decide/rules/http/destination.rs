@@ -26,7 +26,7 @@ impl RuleSet {
             let fences = self
                 .rules
                 .iter()
-                .filter(|rule| rule.enforces())
+                .filter(|rule| self.former.would_enforce(rule))
                 .flat_map(|rule| &rule.fences);
             let mut fields: Vec<_> = fences.filter_map(|fence| fence.path_from.clone()).collect();
             fields.retain(|field| !field.eq_ignore_ascii_case("destination"));

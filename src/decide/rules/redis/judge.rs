@@ -71,6 +71,9 @@ impl RedisRules {
         if !self.former.is_empty() {
             self.add_former_names(act, keys, notes);
         }
+        if self.former.only_observes {
+            notes.claims.waive();
+        }
     }
 
     /// Follows [`RedisRules::extract`] for a command whose keys the server doesn't tell. A write is refused if they could
@@ -80,13 +83,18 @@ impl RedisRules {
         let taker = self.rule_without_keys(act, &mut notes.captured);
         let mut earlier =
             (self.rules.iter()).take_while(|rule| taker.is_none_or(|taker| rule.index < taker.index));
-        let protects = |rule: &RedisRule| rule.takes_command(act.name) && rule.enforces() && !rule.passes();
+        let protects = |rule: &RedisRule| {
+            rule.takes_command(act.name) && self.former.would_enforce(rule) && !rule.passes()
+        };
         let is_meant = taker.is_some_and(|taker| taker.undeclared_keys);
         if act.write && !is_meant && earlier.any(protects) {
             let (write, detail) = (true, KEYS_WITHHELD);
             notes
                 .claims
                 .object(Objection::new(Fault::Unmatched { write, detail }, None));
+        }
+        if self.former.only_observes {
+            notes.claims.waive();
         }
     }
 
@@ -109,6 +117,18 @@ impl RedisRules {
             }
         });
         cause.or_else(|| keys.next()).map(|key| key.name)
+    }
+
+    /// The first key that the command writes and that no rule takes.
+    pub(crate) fn unmatched_key<'k>(
+        &self,
+        act: &Act<'_>,
+        keys: impl Iterator<Item = Key<'k>>,
+    ) -> Option<&'k [u8]> {
+        let mut captured = Captured::new();
+        let mut written = keys.filter(|key| key.write);
+        let unmatched = written.find(|key| self.rule_of_key(act, *key, &mut captured).is_none());
+        unmatched.map(|key| key.name)
     }
 
     /// The first rule that takes a key. Reads go past rules that deny, because these compare nothing.

@@ -68,7 +68,7 @@ impl RedisRules {
     }
 
     fn compare(&self, before: &Self) -> Comparison {
-        let lists = [self, before].map(|list| (&list.rules[..], list.unmatched.writes));
+        let lists = [self, before].map(|list| (&list.rules[..], list.former.applied(list.unmatched.writes)));
         self.former.shortcuts.compare(&before.former.shortcuts, lists)
     }
 }

@@ -91,7 +91,7 @@ impl Notes {
         let claims = &self.claims;
         let objections = claims
             .observers()
-            .filter_map(|one| Some((one.rule, one.objection?.reason())));
+            .filter_map(|one| Some((one.rule?, one.objection?.reason())));
         self.observed = objections.collect();
         (self.rule, self.unmatched_write) = (claims.rule(), claims.writes_unmatched());
         let is_shown = |claim: &Merged<'_>| self.observed.iter().all(|(rule, _)| *rule != claim.rule);

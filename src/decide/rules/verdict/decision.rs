@@ -53,9 +53,23 @@ impl Claims {
     /// The rules that only observe, and have a claim or an objection.
     pub(crate) fn observers(&self) -> impl Iterator<Item = Observer> {
         self.observers.iter().map(|observer| Observer {
-            objection: self.with_conflicts(observer.objection, Some(observer.rule)),
+            objection: self.with_conflicts(observer.objection, observer.rule),
             ..*observer
         })
+    }
+
+    /// The claims that one of [`Claims::observers`] compares.
+    pub(crate) fn observed_by(&self, observer: Observer) -> impl Iterator<Item = Merged<'_>> {
+        let is_alone = self.observers.len() == 1;
+        self.all().filter(move |claim| {
+            claim.mode == Mode::Observe && (is_alone || Some(claim.rule) == observer.rule)
+        })
+    }
+
+    /// Whether rules that enforce take all that the request writes, and no rule observes it.
+    #[inline]
+    pub(crate) fn is_only_enforced(&self) -> bool {
+        self.meets_enforcing_rule && !self.writes_unmatched && !self.is_observed()
     }
 
     /// Whether there are any [`Claims::observers`].

@@ -13,6 +13,7 @@ mod merged;
 mod objection;
 #[cfg(test)]
 mod tests;
+mod waiver;
 
 use std::time::Duration;
 
@@ -70,10 +71,11 @@ impl Extracted<'_> {
     }
 }
 
-/// A rule that only observes, and what it has found.
+/// A rule that only observes, and what it has found. A listener that only observes has one for all its rules.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Observer {
-    pub(crate) rule: usize,
+    /// `None` if a listener that only observes would refuse the request without a rule.
+    pub(crate) rule: Option<usize>,
     /// Why the rule would refuse the request. Its claims are not compared then.
     pub(crate) objection: Option<Objection>,
 }
@@ -234,7 +236,7 @@ impl Claims {
     pub(crate) fn forget_tokens(&mut self) {
         if self.refusal.is_none() {
             self.resources.clear();
-            self.observers.clear();
+            self.observers.retain(|observer| observer.rule.is_none());
             self.drain_timeout = None;
             self.has_conflict = false;
         }
@@ -390,6 +392,7 @@ fn most_severe(resources: &Resources, objections: impl Iterator<Item = Objection
 
 /// The entry of this rule. It is added if there is none.
 fn observer(observers: &mut Vec<Observer>, rule: usize) -> &mut Observer {
+    let rule = Some(rule);
     let at = observers.partition_point(|observer| observer.rule < rule);
     if observers.get(at).is_none_or(|observer| observer.rule != rule) {
         observers.insert(

@@ -23,8 +23,13 @@ impl<'a, S: ClientSide> Client<'a, S> {
         if plan.facts.fencing.is_some() && (plan.facts.write || claims.is_exempt()) {
             plan.facts.fencing = Some(fencing(claims));
         }
-        let flight = match self.admit_open(keeper, plan) {
+        if self.gate.traffic.counts(claims) {
+            self.observe(keeper, plan);
+        }
+        let decisions = self.gate.decisions(plan.rule.map(|rule| rule.index));
+        let flight = match enter_open(keeper, &self.space.scratch.claims, plan.facts.write, decisions) {
             Some(flight) => flight,
+            None if self.space.scratch.claims.verdict() == Verdict::Observe => Flight::unfenced(),
             None => Box::pin(self.admit_waiting(keeper, plan)).await?,
         };
         let flight = flight.settles_after(self.gate.listener.upstream.settle_after);
@@ -35,16 +40,6 @@ impl<'a, S: ClientSide> Client<'a, S> {
                 .passed(write, self.peer.address);
         }
         Ok(flight)
-    }
-
-    /// The usual case, which needs no wait. `None` if the request needs [`Self::admit_waiting`].
-    fn admit_open<'k>(&mut self, keeper: &'k Arc<Keeper>, plan: &Plan<'a>) -> Option<Flight<'k>> {
-        let claims = &self.space.scratch.claims;
-        if claims.is_observed() && claims.verdict() == Verdict::Compare {
-            self.observe_apart(keeper);
-        }
-        let decisions = self.gate.decisions(plan.rule.map(|rule| rule.index));
-        enter_open(keeper, &self.space.scratch.claims, plan.facts.write, decisions)
     }
 
     async fn admit_waiting<'k>(
@@ -64,28 +59,30 @@ impl<'a, S: ClientSide> Client<'a, S> {
             stated: &line.stated,
         };
         let entered = admission::enter(keeper, &scratch.claims, entrance, alarm, self.side.left()).await?;
-        if let Some(observed) = &entered.observed {
-            self.report(observed, plan.rule, None, None);
-        }
         plan.raised = entered.raised;
         Ok(entered.flight)
     }
 
-    /// The objects of one request to S3 can fall under rules of both modes. This settles those that only observe.
-    #[cold]
-    fn observe_apart(&mut self, keeper: &Keeper) {
+    /// Counts a request that is observed or unmatched, and reports what enforcing would refuse.
+    #[inline(never)]
+    fn observe(&mut self, keeper: &Keeper, plan: &Plan<'a>) {
         let claims = &self.space.scratch.claims;
+        self.gate.traffic.note_resources(claims);
+        let mut would_be_refused = false;
         for observer in claims.observers() {
-            let decisions = self.gate.decisions(Some(observer.rule));
+            let decisions = self.gate.decisions(observer.rule);
             if let Some(refusal) = admission::observe(keeper, claims, observer, decisions) {
-                self.report(
-                    &refusal,
-                    self.gate.settings.rules.rules.get(observer.rule),
-                    None,
-                    None,
-                );
+                let rule = observer.rule.map(|rule| &self.gate.settings.rules.rules[rule]);
+                self.report(&refusal, rule, plan.facts.writes_to_store(), None, None);
+                would_be_refused = true;
             }
         }
-        self.space.scratch.claims.forget_observers();
+        if !would_be_refused {
+            self.count_forwarded(plan);
+        }
+        // The objects of one request to S3 can fall under rules of both modes.
+        if claims.is_observed() && claims.verdict() == Verdict::Compare {
+            self.space.scratch.claims.forget_observers();
+        }
     }
 }

@@ -114,7 +114,7 @@ impl<S: ClientSide> Client<'_, S> {
         if !names.is_empty() {
             fields.push(("Fencegate-Resource", names.join(", ")));
         }
-        if rule.is_some_and(|rule| rule.mode == Mode::Observe) {
+        if rule.map_or(self.gate.listener.mode(), |rule| rule.mode) == Mode::Observe {
             fields.push(("Fencegate-Mode", "observe".to_owned()));
         }
         self.answer_with(fields, facts).await

@@ -11,8 +11,8 @@ use crate::gate::upstream::{Conn, Priority};
 use crate::marks::keeper::{Flight, Keeper, Work};
 use crate::protocols::http::answer::Answer;
 use crate::protocols::http::exchange::{Answered, CutWrite, Exchange, Failure, Remarks, RequestInfo};
-use crate::protocols::http::referer;
 use crate::protocols::http::side::{ClientSide, Next};
+use crate::protocols::http::{redirect, referer};
 
 impl<'a, S: ClientSide> Client<'a, S> {
     /// Sends the request to the backend, and the answer to the client.
@@ -47,7 +47,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
                 let cut_write = exchange.cut_write();
                 let remarks = exchange.remarks();
                 drop(exchange);
-                self.log_remarks(remarks);
+                self.log_remarks(remarks, plan);
                 flight = match outcome {
                     Ok(answered) => return self.finish(answered),
                     Err(failure) => match self.recover(plan, failure, cut_write).await {
@@ -130,10 +130,13 @@ impl<'a, S: ClientSide> Client<'a, S> {
         )
     }
 
-    fn log_remarks(&self, remarks: Remarks) {
+    fn log_remarks(&self, remarks: Remarks, plan: &Plan<'a>) {
         self.gate.check_duration(1, remarks.write_took, self.peer.address);
         if let Some(reason) = remarks.cut_reason {
             self.log_cut(reason);
+        }
+        if let Some(status) = remarks.observed_redirect {
+            self.report(&redirect::observed(status), plan.rule, true, None, None);
         }
     }
 

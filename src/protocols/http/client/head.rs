@@ -16,12 +16,12 @@ use crate::protocols::http::credentials::SignedChunks;
 use crate::protocols::http::exchange::open_request;
 use crate::protocols::http::login::LoggedIn;
 use crate::protocols::http::referer;
-use crate::protocols::http::request::{Facts, refuse_upgrade};
+use crate::protocols::http::request::Facts;
 use crate::protocols::http::side::ClientSide;
 use crate::protocols::http::site::name_store_in;
 use crate::protocols::http::{Errors, Gate};
 use crate::wire::body::Body;
-use crate::wire::http1::{Forwarded, HeaderStorage, RequestHead, parse_request, write_request_head};
+use crate::wire::http1::{Forwarded, HeaderStorage, RequestHead, parse_request_with, write_request_head};
 use crate::wire::login::Flaw;
 
 impl<'a, S: ClientSide> Client<'a, S> {
@@ -30,7 +30,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
     pub(super) fn read_head(&mut self) -> Result<Plan<'a>, Unplanned<'a>> {
         self.space.line.clear();
         let mut storage = HeaderStorage::new();
-        let head = parse_request(self.side.head(), &mut storage)
+        let head = parse_request_with(self.side.head(), &mut storage, self.gate.settings.flaws())
             .map_err(|error| Unplanned::Refused(RefusedRequest::unread(error.into())))?;
         let incoming = Incoming::new(self.gate, self.peer, &head, self.side.head().len());
         incoming.note_in(self.space);
@@ -115,6 +115,9 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
             .gate
             .settings
             .extract(&self.request, content, &mut space.scratch);
+        if let Some(bucket) = judged.bucket {
+            space.line.note_bucket(bucket);
+        }
         let mut plan = self.judge(&judged, content, login.as_ref(), &mut space.scratch)?;
 
         let refuse = |answer| self.refuse(answer, judged.rule);
@@ -163,10 +166,10 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
     /// Whether the gate takes this kind of request, from any client.
     #[inline]
     fn check_form(&self) -> Result<(), Answer> {
-        refuse_upgrade(self.head, &self.gate.settings)?;
-        if self.head.host.is_empty() && self.gate.settings.keys.s3.is_some() {
-            let detail = "the Host field is missing, and S3 needs it to tell the bucket";
-            return Err(Answer::new(Reason::BadRequest, detail));
+        if let Some((reason, detail)) = self.gate.settings.flaw_of(self.head)
+            && !self.gate.settings.only_observes()
+        {
+            return Err(Answer::new(reason, detail));
         }
         match self.bad_claim {
             Some(detail) => Err(Answer::new(Reason::BadRequest, detail)),
@@ -216,7 +219,10 @@ impl<'a, 'r, 'h> Incoming<'a, 'r, 'h> {
         outbox.take_spare_up_to(buffer_max);
         write_request_head(outbox.end(), self.head, forwarded, self.facts.upgrade);
         match settings.site() {
-            Some(site) if !self.facts.claims => site.name_in(outbox.end(), self.head.host),
+            Some(site) if !self.facts.claims => {
+                let named = site.name_in(outbox.end(), self.head.host);
+                named.or_else(|answer| settings.only_observes().then_some(()).ok_or(answer))
+            }
             None if self.head.host.is_empty() => {
                 name_store_in(outbox.end(), &settings.keys.upstream.url);
                 Ok(())

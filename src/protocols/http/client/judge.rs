@@ -18,7 +18,7 @@ use crate::protocols::http::request::Facts;
 use crate::protocols::http::side::ClientSide;
 use crate::wire::body::Body;
 use crate::wire::delete_objects;
-use crate::wire::http1::{HeaderStorage, parse_request};
+use crate::wire::http1::{HeaderStorage, parse_request_with};
 
 impl<'a> Incoming<'a, '_, '_> {
     /// Acts on the verdict of the claims in the scratch. A question gets a report in place of a refusal. If a rule needs
@@ -42,6 +42,9 @@ impl<'a> Incoming<'a, '_, '_> {
         };
         if scratch.claims.needs_body() && matches!(content, Content::Unread) {
             return Ok(plan);
+        }
+        if self.gate.settings.only_observes() {
+            self.gate.settings.waive_flaw_of(self.head, &mut scratch.claims);
         }
         plan.facts.set_write(judged.write, self.request.method);
         let facts = plan.facts;
@@ -124,8 +127,11 @@ impl<'a> Incoming<'a, '_, '_> {
                 scratch,
             );
         }
-        let keys = delete_objects::keys(bytes);
-        let keys = keys.map_err(|error| self.refuse(Answer::new(Reason::BadRequest, error.0), None))?;
+        let keys = match delete_objects::keys(bytes) {
+            Ok(keys) => keys,
+            Err(error) if settings.only_observes() => return self.waive_unread_keys(error.0, login, scratch),
+            Err(error) => return Err(self.refuse(Answer::new(Reason::BadRequest, error.0), None)),
+        };
         let content = Content::Keys(&keys);
         self.judge(
             &settings.extract(&self.request, content, scratch),
@@ -135,7 +141,22 @@ impl<'a> Incoming<'a, '_, '_> {
         )
     }
 
-    /// Only a rule that observes lets such a request pass.
+    /// A listener that only observes forwards a `DeleteObjects` whose keys it can't read.
+    fn waive_unread_keys(
+        &self,
+        detail: &'static str,
+        login: Option<&LoggedIn<'_>>,
+        scratch: &mut Scratch,
+    ) -> Result<Plan<'a>, RefusedRequest<'a>> {
+        let judged = self
+            .gate
+            .settings
+            .extract(&self.request, Content::OverLimit, scratch);
+        scratch.claims.waive_flaw(Reason::BadRequest, detail);
+        self.judge(&judged, Content::OverLimit, login, scratch)
+    }
+
+    /// Only a rule or a listener that observes lets such a request pass.
     fn judge_over_limit(
         &self,
         limit: Limit,
@@ -146,6 +167,9 @@ impl<'a> Incoming<'a, '_, '_> {
             .gate
             .settings
             .extract(&self.request, Content::OverLimit, scratch);
+        if judged.needs_keys && self.gate.settings.only_observes() {
+            return self.waive_unread_keys(OVER_LIMIT, login, scratch);
+        }
         match judged.needs_keys || matches!(scratch.claims.verdict(), Verdict::Refuse(_)) {
             true => Err(self.refuse(limit.answer(self.gate), judged.rule)),
             false => self.judge(&judged, Content::OverLimit, login, scratch),
@@ -162,7 +186,7 @@ impl<'a, S: ClientSide> Client<'a, S> {
         limit: Option<Limit>,
     ) -> Result<(), RefusedRequest<'a>> {
         let mut storage = HeaderStorage::new();
-        let head = parse_request(&awaited.head, &mut storage)
+        let head = parse_request_with(&awaited.head, &mut storage, self.gate.settings.flaws())
             .map_err(|error| RefusedRequest::unread(error.into()))?;
         let incoming = Incoming::new(self.gate, self.peer, &head, awaited.head.len());
         let Workspace { outbox, scratch, .. } = &mut *self.space;
@@ -190,3 +214,4 @@ impl<'a, S: ClientSide> Client<'a, S> {
 }
 
 const RELOADED: &str = "a reload has changed the rules while the body was arriving; send the request again";
+const OVER_LIMIT: &str = "the body of this DeleteObjects is larger than the gate reads";

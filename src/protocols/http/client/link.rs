@@ -18,7 +18,7 @@ use crate::base::Idle;
 use crate::net::Stream;
 use crate::protocols::http::Gate;
 use crate::wire::forwarded_for::{self, UNKNOWN_CLIENT};
-use crate::wire::http1::{HeaderStorage, RequestHead, parse_request};
+use crate::wire::http1::{HeaderStorage, RequestHead, parse_request_with};
 
 /// A [`Peer`] with the addresses of its connection. That struct is released, so it can't have them itself.
 #[derive(Clone, Debug)]
@@ -85,7 +85,7 @@ impl PeerLink {
         self.peer.address = self.source;
         let mut storage = HeaderStorage::new();
         // A malformed head is refused later.
-        if let Ok(head) = parse_request(head, &mut storage) {
+        if let Ok(head) = parse_request_with(head, &mut storage, gate.settings.flaws()) {
             self.peer.address = gate.listener.access.proxies.client(self.source, head.fields);
             self.write_hops(&head);
         }

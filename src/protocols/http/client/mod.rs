@@ -10,6 +10,7 @@
 //! `claim.rs` answers requests that only claim a resource. `body.rs` collects a body that the rules have to see.
 //! `refusal.rs` tells the client why its request doesn't go through. `cut.rs` follows a cut write to its end.
 //! `warn.rs` notices gaps in the configuration. `link.rs` finds the client behind a proxy.
+//! `traffic.rs` counts the kinds of requests.
 //!
 //! The rare steps stand in `Box::pin`. Their futures are large, and each request in flight would need room for them.
 
@@ -22,6 +23,7 @@ mod head;
 mod judge;
 mod link;
 mod refusal;
+mod traffic;
 mod warn;
 
 use std::net::IpAddr;

@@ -124,7 +124,8 @@ impl<'a, S: ClientSide> Client<'a, S> {
         answer.conditional = facts.is_some_and(|facts| facts.conditional);
         let whole = facts.filter(|facts| self.side.skip(facts, gate));
         let id = (gate.settings.keys.errors == Errors::S3).then(request_id);
-        self.report(&answer.refusal, rule, Some(answer.status()), id.as_deref());
+        let write = facts.is_some_and(|facts| facts.writes_to_store());
+        self.report(&answer.refusal, rule, write, Some(answer.status()), id.as_deref());
         let form = match &id {
             None => Form::Problem,
             Some(id) => Form::S3 {
@@ -150,12 +151,13 @@ impl<'a, S: ClientSide> Client<'a, S> {
         self.say(reply, whole).await
     }
 
-    /// Reports a refusal to the log and to the admin address. Without a `status` the rule only observes, and
+    /// Reports a refusal to the log and to the admin address. Without a `status` it is only observed, and
     /// the request goes through.
     pub(super) fn report(
         &self,
         refusal: &Refusal,
         rule: Option<&Rule>,
+        write: bool,
         status: Option<u16>,
         request_id: Option<&str>,
     ) {
@@ -169,8 +171,18 @@ impl<'a, S: ClientSide> Client<'a, S> {
             request_id,
             ..refusal.event(&self.gate.listener.name, self.peer.address, &keeper)
         };
-        let write = refusal.is_of_a_write(&self.space.scratch.claims);
-        admission::report(&self.gate.metrics, &keeper, &self.space.line.stated, write, event);
+        // Without a resource, the rule's pattern would hide which path is wrong.
+        let subject = self.subject(rule.filter(|_| refusal.resource.is_some()));
+        self.gate
+            .count_kind_of_refusal(subject, rule.map(|rule| rule.index), write, &event);
+        let changes_resource = refusal.is_of_a_write(&self.space.scratch.claims);
+        admission::report(
+            &self.gate.metrics,
+            &keeper,
+            &self.space.line.stated,
+            changes_resource,
+            event,
+        );
     }
 
     pub(super) fn log_cut(&self, reason: CutReason) {

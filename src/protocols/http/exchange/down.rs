@@ -10,6 +10,7 @@ use super::super::spliced::Unread;
 use super::malformed::BadHead;
 use super::{Exchange, Failure, Progress, Step};
 use crate::base::Reason;
+use crate::decide::rules::Mode;
 use crate::gate::upstream::Conn;
 use crate::marks::keeper::Flight;
 use crate::protocols::http::answer::Answer;
@@ -227,8 +228,12 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     /// the whole answer settles the flight (S4).
     fn withhold_redirect(&mut self, head: &ResponseHead<'_, '_>, doubtful: bool) -> bool {
         let about = &self.about;
-        let is_checked = self.gate.settings.checks_redirects(about.facts.write, about.rule);
-        if !is_checked || !about.origin.is_left_by(head, &self.gate.listener) {
+        let mode = self.gate.settings.checks_redirects(about.facts.write, about.rule);
+        if mode.is_none() || !about.origin.is_left_by(head, &self.gate.listener) {
+            return false;
+        }
+        if mode == Some(Mode::Observe) {
+            self.observed_redirect = Some(head.status);
             return false;
         }
         let is_sent = self.is_sent || self.flight.as_ref().is_some_and(Flight::is_committed);
@@ -293,10 +298,14 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
     /// The backend has had the whole request for this time.
     #[inline]
     pub(super) fn note_duration(&mut self, took: Duration) {
+        let of_store = || {
+            self.held_up_at
+                .map_or(took, |at| at.saturating_duration_since(self.request_moved_at))
+        };
         if self.flight.as_ref().is_some_and(Flight::is_fenced_write) {
-            self.write_took = self
-                .held_up_at
-                .map_or(took, |at| at.saturating_duration_since(self.request_moved_at));
+            self.write_took = of_store();
+        } else if self.about.facts.write && !self.about.names.claims.is_exempt() {
+            self.gate.traffic.note_write_time(of_store());
         }
     }
 

@@ -70,6 +70,8 @@ pub(super) struct Remarks {
     pub(super) cut_reason: Option<CutReason>,
     /// How long the backend had a fenced write.
     pub(super) write_took: Duration,
+    /// The status of a redirect that an enforcing rule would have kept from the client.
+    pub(super) observed_redirect: Option<u16>,
 }
 
 /// What an exchange needs to know about its request.
@@ -160,6 +162,7 @@ pub(crate) struct Exchange<'a, 'k, S> {
     held_up_at: Option<Instant>,
     /// How long the backend had a fenced write, until its answer or `response_timeout`. Otherwise zero.
     write_took: Duration,
+    observed_redirect: Option<u16>,
 }
 
 /// The wait of a newer holder for the end of this answer. The client's speed is measured in windows
@@ -260,6 +263,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
             cut_reason: None,
             held_up_at: None,
             write_took: Duration::ZERO,
+            observed_redirect: None,
         }
     }
 
@@ -308,6 +312,7 @@ impl<'a, 'k, S: ClientSide> Exchange<'a, 'k, S> {
         Remarks {
             cut_reason: self.cut_reason,
             write_took: self.write_took,
+            observed_redirect: self.observed_redirect,
         }
     }
 

@@ -40,7 +40,7 @@ impl<'k, S: ClientSide> Exchange<'_, 'k, S> {
         while !tunnel.client_ended || !tunnel.backend_ended {
             if !self
                 .gate
-                .is_still(|settings| settings.keys.upgrades == Upgrades::Pass)
+                .is_still(|settings| settings.keys.upgrades == Upgrades::Pass || settings.only_observes())
             {
                 return Err(Failure::Reset);
             }

@@ -21,7 +21,7 @@ use super::site::Site;
 use crate::base::Secret;
 use crate::config::{
     Choice, Configured, Count, Credentials, Drain, Flag, HeadSize, HttpUrl, Linted, List, ListenerKeys,
-    MaybeEmpty, Optional, Positive, RandomFile, Reader, UnmatchedKeys, UpstreamKeys, WithPlace,
+    MaybeEmpty, Optional, Positive, RandomFile, Reader, RuleList, UnmatchedKeys, UpstreamKeys, WithPlace,
     build_rules_with,
 };
 use crate::decide::rules::{AnyRule, Content, Former, Judged, Mode, Paths, Request, Rule, RuleSet, Scratch};
@@ -87,19 +87,27 @@ impl Settings {
         if !self.rules.former.is_empty() && !judged.needs_keys {
             self.rules.add_names_of_other_s3(judged.rule, request, scratch);
         }
+        if self.only_observes() {
+            scratch.claims.waive();
+        }
         judged
     }
 
-    /// Whether a redirect of this request has to lead back to the gate.
-    pub(super) fn checks_redirects(&self, is_write: bool, rule: Option<&Rule>) -> bool {
-        is_write
-            && self.keys.redirects == Redirects::Refuse
-            && rule.is_some_and(|rule| rule.mode == Mode::Enforce && !rule.passes())
+    /// Whether the listener has `mode: observe`.
+    #[inline]
+    pub(super) fn only_observes(&self) -> bool {
+        self.rules.former.only_observes
+    }
+
+    /// The mode of the rule by which a redirect of this request has to lead back to the gate, if there is one.
+    pub(super) fn checks_redirects(&self, is_write: bool, rule: Option<&Rule>) -> Option<Mode> {
+        let rule = rule.filter(|rule| is_write && self.keys.redirects == Redirects::Refuse && !rule.passes());
+        rule.map(|rule| rule.mode)
     }
 
     /// Refuses a field that must not stand behind a request's body.
     pub(super) fn check_trailer(&self, name: &str) -> Result<(), Answer> {
-        if self.rules.reads_header(name) {
+        if self.rules.reads_header(name) && !self.only_observes() {
             return Err(Answer::in_trailers());
         }
         if self.credentials().is_some() && is_credential_field(name) {
@@ -143,7 +151,7 @@ section! {
         /// What happens to requests that no rule matches.
         unmatched: UnmatchedKeys = "{}",
         /// The rules. The first rule that matches a request counts.
-        rules: Optional<List<RuleKeys>> => "[{ name: orders, match: { path: \"/orders/{id:int}\" }, resource: \"orders/{id}\", token: { header: Fencing-Token } }]",
+        rules: Optional<RuleList<RuleKeys>> => "[{ name: orders, match: { path: \"/orders/{id:int}\" }, resource: \"orders/{id}\", token: { header: Fencing-Token } }]",
     }
 }
 
@@ -286,7 +294,9 @@ pub fn check(reader: &mut Reader, mut keys: HttpKeys) -> Option<Configured<Setti
                     safe_methods: safe_methods.collect(),
                     paths: keys.paths,
                     unmatched: keys.unmatched,
-                    former: Former::under(reader.guards()).for_http(keys.s3.clone(), options),
+                    former: Former::under(reader.guards())
+                        .observing(reader.added.only_observes)
+                        .for_http(keys.s3.clone(), options),
                 }
                 .with_shortcuts(),
             ),
@@ -364,6 +374,9 @@ fn warn_of_rules(reader: &mut Reader, keys: &HttpKeys, rules: &[Rule]) {
              lead to an address of this gate";
         reader.warn_at_key(places, "redirects", message);
     }
+    let unmatched = [("writes", keys.unmatched.writes), ("reads", keys.unmatched.reads)];
+    let unclear = "requests that the store could read in another way, such as a path with //";
+    reader.warn_of_observing_rules(places, rules, &unmatched, Some(unclear));
     let read = keys.rules.iter().flatten();
     for (rule, read) in rules.iter().zip(read) {
         read.keys.warn(reader, rule, &keys.safe_methods);

@@ -224,9 +224,13 @@ async fn check_discovery(
         _ => false,
     };
     match is_refused {
-        true => Err(ErrorReply::new(Reason::NotAllowed, NO_SENTINEL)
-            .for_command(&String::from_utf8_lossy(words[0]))
-            .into()),
+        true => {
+            let error = ErrorReply::new(Reason::NotAllowed, NO_SENTINEL);
+            relay.env.object(
+                error.for_command(&String::from_utf8_lossy(words[0])),
+                &relay.profile,
+            )
+        }
         false => Ok(()),
     }
 }
@@ -266,6 +270,9 @@ fn carry_out<'a>(relay: &mut Relay<'a>, decision: Decision<'a>, command: &Receiv
     let muted = relay.profile.mutes(&kind);
     // The reply to the PING shows that all confirmations have come.
     let with_ping = matches!(kind, ReplyKind::ShardSubscriptions { .. });
+    let ends_work =
+        relay.profile.transaction.is_none() || matches!(kind, ReplyKind::Exec | ReplyKind::Discard);
+    let is_timed = ends_work && std::mem::take(&mut relay.last.is_timed);
     let reply = relay.send(kind, flight, |out| {
         command.write(out);
         if with_ping {
@@ -274,6 +281,7 @@ fn carry_out<'a>(relay: &mut Relay<'a>, decision: Decision<'a>, command: &Receiv
     });
     if let Some(reply) = reply {
         (reply.resources, reply.muted) = (resources, muted);
+        reply.is_timed = is_timed;
         if !command.is_whole() {
             reply.request.ends = u64::MAX;
         }

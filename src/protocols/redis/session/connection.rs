@@ -13,7 +13,7 @@ use super::resource::Resources;
 use super::room::need_place;
 use crate::base::Reason;
 use crate::decide::rules::Policy;
-use crate::decide::rules::redis::{Carrier, Identity, Misplaced, NoToken, RedisRules};
+use crate::decide::rules::redis::{Carrier, Misplaced, NoToken, RedisRules};
 use crate::marks::keeper::Flight;
 use crate::protocols::redis::command::{ConnectionCommand, lower};
 use crate::protocols::redis::credentials::hello_without_auth;
@@ -41,7 +41,10 @@ pub(super) async fn decide<'a>(
         ConnectionCommand::Exec => return decide_exec(relay, judge, behind).await,
         ConnectionCommand::Sync if relay.env.rules().unmatched.reads == Policy::Deny => {
             let detail = "a replica reads every key, and unmatched.reads is deny";
-            return Err(ErrorReply::new(Reason::UnmatchedWrite, detail).into());
+            relay
+                .env
+                .object(ErrorReply::new(Reason::UnmatchedWrite, detail), &relay.profile)?;
+            ReplyKind::Sync
         }
         ConnectionCommand::Sync => ReplyKind::Sync,
         ConnectionCommand::SetName(name) => naming(relay, [None, Some(name)], words)?,
@@ -163,17 +166,29 @@ fn naming(relay: &mut Relay<'_>, names: [Option<&[u8]>; 2], words: &[&[u8]]) -> 
         [Some(_user), _] => access::check(relay, words),
         [None, _] => Ok(None),
     };
+    let command = || String::from_utf8_lossy(words[0]);
     let mut changes = Vec::new();
     for (carrier, text) in [Carrier::User, Carrier::Name].into_iter().zip(names) {
         let Some(text) = text else { continue };
         let change = relay.env.rules().read_presented(carrier, text);
-        let change = change.map_err(|unread| refuse_token(relay, carrier, text, unread))?;
+        let change = match change {
+            Ok(change) => change,
+            Err(unread) => {
+                let error = refuse_token(relay, carrier, text, unread);
+                relay.env.object(error.for_command(&command()), &relay.profile)?;
+                continue;
+            }
+        };
         if change.has_token() {
             if !relay.env.rules().takes_tokens_of_connections() {
                 // Some libraries ignore errors for names.
                 relay.profile.identity.fail(carrier);
                 let (reason, detail) = Misplaced::NoTransaction.words();
-                return Err(ErrorReply::new(reason, detail).into());
+                relay.env.object(
+                    ErrorReply::new(reason, detail).for_command(&command()),
+                    &relay.profile,
+                )?;
+                continue;
             }
             relay.profile.is_holder = true;
         }
@@ -216,7 +231,9 @@ pub(super) fn check_misplaced_token(
 ) -> Result<(), NotSent> {
     let (rules, identity) = (relay.env.rules(), &mut relay.profile.identity);
     let (user, name) = match command {
-        ConnectionCommand::Harmless if is_label_with_token(words) => return Err(misplaced(identity)),
+        ConnectionCommand::Harmless if is_label_with_token(words) => {
+            return object_to_misplaced(relay, words[0]);
+        }
         ConnectionCommand::SetName(name) => (None, Some(name)),
         ConnectionCommand::Auth(user) => (Some(user), None),
         ConnectionCommand::Hello { user, name } => (user, name),
@@ -228,7 +245,7 @@ pub(super) fn check_misplaced_token(
             .is_ok_and(|change| !change.has_token())
     };
     if user.is_some_and(|user| RedisRules::is_meant_as_token(user) && is_unread(user)) {
-        return Err(misplaced(identity));
+        return object_to_misplaced(relay, words[0]);
     }
     // A transaction takes no names.
     if relay.profile.transaction.is_some() {
@@ -243,10 +260,12 @@ pub(super) fn check_misplaced_token(
     Ok(())
 }
 
-fn misplaced(identity: &mut Identity) -> NotSent {
-    identity.fail(Carrier::Name);
+fn object_to_misplaced(relay: &mut Relay<'_>, command: &[u8]) -> Result<(), NotSent> {
+    relay.profile.identity.fail(Carrier::Name);
     let detail = "no rule reads a token in this place; send it with CLIENT SETNAME or FENCE";
-    ErrorReply::new(Reason::MalformedToken, detail).into()
+    let error =
+        ErrorReply::new(Reason::MalformedToken, detail).for_command(&String::from_utf8_lossy(command));
+    relay.env.object(error, &relay.profile)
 }
 
 /// Whether this is `CLIENT SETINFO`, or a `CLIENT SETNAME` with too many words, and has a token.

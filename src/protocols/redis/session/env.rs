@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::client::Profile;
-use crate::base::Idle;
+use super::decision::NotSent;
+use crate::base::{Idle, Reason};
 use crate::decide::rules::redis::{Act, Identity, RedisRules};
 use crate::decide::rules::{Renaming, Rules, changes_locks};
 use crate::gate::admission::{self, Applicant};
@@ -104,6 +105,18 @@ impl<'a> Env<'a> {
         error.line(error.rule.map(|rule| self.gate.rule_name(rule)))
     }
 
+    /// Refuses a command that no rule decides about. A listener that only observes logs the refusal, and goes on.
+    pub(super) fn object(&self, error: ErrorReply, profile: &Profile) -> Result<(), NotSent> {
+        if !self.rules().former.only_observes {
+            return Err(error.into());
+        }
+        self.gate
+            .decisions(None)
+            .count_refused(error.refusal.reason, true);
+        self.tell(&error, true, profile);
+        Ok(())
+    }
+
     /// Logs a refusal. `observed`: the rule only observes, and the command goes on.
     pub fn tell(&self, error: &ErrorReply, observed: bool, profile: &Profile) {
         let Env { gate, keeper, .. } = *self;
@@ -114,6 +127,8 @@ impl<'a> Env<'a> {
             subject: error.key.as_deref(),
             ..error.refusal.event(self.listener(), self.peer.ip, keeper)
         };
+        let write = error.write || error.refusal.reason == Reason::UnmatchedWrite;
+        gate.count_kind_of_refusal(self.subject_of(error), error.rule, write, &event);
         admission::report(&gate.metrics, keeper, &profile.stated(), error.write, event);
     }
 

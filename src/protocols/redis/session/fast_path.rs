@@ -168,6 +168,9 @@ impl<const IS_LONG: bool> Batch<'_, '_, IS_LONG> {
         }
         rules.extract(act, iter::once(key), notes);
         self.carry_out(&notes.claims, act.write, place)?;
+        if self.env.counts(&notes.claims, act.write) {
+            self.env.count_forwarded(act, iter::once(key), &notes.claims);
+        }
         // A command with a precedent is not checked against the limit.
         if !act.write || self.write_limit == u64::MAX {
             *precedent = rules.precedent(act, &notes.claims);
@@ -196,7 +199,11 @@ impl<const IS_LONG: bool> Batch<'_, '_, IS_LONG> {
         let (env, write) = (self.env, command.writes());
         let act = env.act(&command.name, Kind::with_keys(write), &self.profile.identity);
         env.rules().extract(&act, keys.of(words, write), notes);
-        self.carry_out(&notes.claims, write, place)
+        self.carry_out(&notes.claims, write, place)?;
+        if env.counts(&notes.claims, write) {
+            env.count_forwarded(&act, keys.of(words, write), &notes.claims);
+        }
+        Some(())
     }
 
     fn carry_out(&mut self, claims: &Claims, write: bool, place: Range<u64>) -> Option<()> {

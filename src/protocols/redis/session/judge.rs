@@ -27,7 +27,7 @@ use super::{End, RULES_CHANGED};
 use crate::base::Reason;
 use crate::base::pause::Pause;
 use crate::decide::rules::Scope;
-use crate::decide::rules::redis::{NEEDS_FENCE, Notes};
+use crate::decide::rules::redis::{Act, Key, NEEDS_FENCE, Notes};
 use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
 use crate::gate::admission::{self, Refusal};
 use crate::marks::keeper::{Flight, Refused};
@@ -121,9 +121,17 @@ impl Judge {
             return Ok(Decision::Again);
         }
         relay.last.retries = None;
-        if !matches!(compared, Err(NotSent::AwaitsReplies | NotSent::End(_))) {
-            self.note_observed(relay, name);
+        let is_counted = relay.env.counts(&self.notes.claims, write);
+        if is_counted && !matches!(compared, Err(NotSent::AwaitsReplies | NotSent::End(_))) {
+            let act = relay.env.act(name, kind, &relay.profile.identity);
+            if !self.note_observed(relay, &act, keys.of(words, write)) && compared.is_ok() {
+                relay
+                    .env
+                    .count_forwarded(&act, keys.of(words, write), &self.notes.claims);
+            }
         }
+        relay.last.is_timed |=
+            is_counted && write && compared.is_ok() && !may_block && !self.notes.claims.is_exempt();
         let (flight, resources) = compared.map_err(|not_sent| match not_sent {
             NotSent::Refused(mut error) => {
                 let scope = error.rule.map(|rule| rules.former.scope(&rules.rules[rule]));
@@ -134,6 +142,7 @@ impl Judge {
                 let Refusal { reason, resource, .. } = &error.refusal;
                 let refused = (*reason, error.rule, resource.as_deref());
                 let key = rules.refused_key(&act, keys.of(words, write), refused);
+                error.has_undeclared_keys = act.undeclared;
                 error.for_command(name).for_key(key).into()
             }
             not_sent => not_sent,
@@ -243,16 +252,32 @@ impl Judge {
         }
     }
 
-    /// Counts and logs the decisions of rules that only observe.
-    fn note_observed(&self, relay: &Relay<'_>, command: &str) {
+    /// Counts and logs the decisions of rules that only observe. Returns whether one of them would refuse the command.
+    fn note_observed<'k>(
+        &self,
+        relay: &Relay<'_>,
+        act: &Act<'_>,
+        keys: impl Iterator<Item = Key<'k>> + Clone,
+    ) -> bool {
         let (Env { gate, keeper, .. }, claims) = (relay.env, &self.notes.claims);
+        gate.traffic.note_resources(claims);
+        let mut would_refuse = false;
         for observer in claims.observers() {
-            let rule = Some(observer.rule);
-            if let Some(refusal) = admission::observe(keeper, claims, observer, gate.decisions(rule)) {
-                let error = ErrorReply::by(rule, refusal).for_command(command);
-                relay.env.tell(&error, true, &relay.profile);
+            let Some(refusal) = admission::observe(keeper, claims, observer, gate.decisions(observer.rule))
+            else {
+                continue;
+            };
+            let mut error = ErrorReply::by(observer.rule, refusal).for_command(act.name);
+            error.write = act.write;
+            error.has_undeclared_keys = act.undeclared;
+            if error.refusal.resource.is_none() {
+                let refused = (error.refusal.reason, observer.rule, None);
+                error = error.for_key(relay.env.rules().refused_key(act, keys.clone(), refused));
             }
+            relay.env.tell(&error, true, &relay.profile);
+            would_refuse = true;
         }
+        would_refuse
     }
 
     /// Gets all that a request needs before it is sent: a place among `max_connections`, a flight, and the record.

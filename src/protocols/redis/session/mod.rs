@@ -32,6 +32,7 @@ mod server;
 mod steady;
 #[cfg(test)]
 mod tests;
+mod traffic;
 mod used;
 
 use std::convert::Infallible;

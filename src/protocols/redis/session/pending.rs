@@ -321,6 +321,8 @@ impl<'a> PendingReplies<'a> {
                         .into_iter()
                         .for_each(|(at, n)| log(at, n)),
                 }
+            } else if let Some(sent) = reply.sent.filter(|_| reply.is_timed && taken > 0) {
+                log(sent, 0);
             }
             if taken <= reply.followers {
                 reply.followers -= taken;

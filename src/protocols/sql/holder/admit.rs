@@ -4,6 +4,7 @@ use std::pin::pin;
 
 use super::Holder;
 use super::record::FirstRecord;
+use crate::decide::rules::verdict::Verdict;
 use crate::gate::admission::open::enter_open;
 use crate::gate::admission::{self, Entrance};
 use crate::marks::keeper::{Flight, SessionWatch};
@@ -30,8 +31,12 @@ impl<'k, D: Dialect> Holder<'k, D> {
         self.take_new_rules();
         self.check_is_current()?;
         self.require_read_only();
+        if self.is_counted() {
+            self.observe();
+        }
         let flight = match enter_open(self.keeper, &self.claims, true, self.decisions()) {
             Some(flight) => flight,
+            None if self.claims.verdict() == Verdict::Observe => Flight::unfenced(),
             None => Box::pin(self.enter(client)).await?,
         };
         self.warn_of_unread_token();
@@ -84,9 +89,23 @@ impl<'k, D: Dialect> Holder<'k, D> {
                 },
             }
         };
-        if let Some(observed) = &entered.observed {
-            self.tell(observed, true);
-        }
         Ok(entered.flight)
+    }
+
+    /// Counts a statement that is observed or unmatched, and reports it if enforcing would refuse it.
+    #[inline(never)]
+    fn observe(&self) {
+        let claims = &*self.claims;
+        if matches!(claims.verdict(), Verdict::Refuse(_)) {
+            return;
+        }
+        self.gate().traffic.note_resources(claims);
+        let mut observers = claims.observers();
+        match observers
+            .find_map(|observer| admission::observe(self.keeper, claims, observer, self.decisions()))
+        {
+            Some(refusal) => self.tell(&refusal, true),
+            None => self.count_forwarded(),
+        }
     }
 }

@@ -20,7 +20,7 @@ use self::proof::{Borrowed, SetAside};
 use self::upstream_keys::MysqlUpstreamKeys;
 use self::variables::ServerVariables;
 use crate::base::Reason;
-use crate::config::{Configured, Cover, File, List, ListenerKeys, Optional, Reader, Text, Upstream};
+use crate::config::{Configured, Cover, File, ListenerKeys, Optional, Reader, RuleList, Text, Upstream};
 use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::database::Login;
 use crate::gate::Gate;
@@ -58,8 +58,9 @@ section! {
         ..listener: ListenerKeys,
         /// The server.
         upstream: MysqlUpstreamKeys,
-        /// The rules, in order. The first rule that matches a login takes the session.
-        rules: List<RuleKeys> => "[{ name: all, resource: \"mysql/{database}\", token: { connection_attribute: fencing_token } }]",
+        /// The rules, in order. The first rule that matches a login takes the session. Only a listener with mode: observe
+        /// may have none.
+        rules: RuleList<RuleKeys> => "[{ name: all, resource: \"mysql/{database}\", token: { connection_attribute: fencing_token } }]",
         ..session: SessionKeys,
     }
 }
@@ -311,8 +312,12 @@ async fn change_database(
     };
     if holder.would_change(&login) || holder.would_change_rule(&login) {
         let detail = "this database has another rule or resource; open a new connection to it";
-        let text = holder.refuse(&Refusal::new(Reason::NotAllowed, detail));
-        return link.client.send(&error(packets.to_client, &text)).await;
+        let refusal = Refusal::new(Reason::NotAllowed, detail);
+        if !holder.only_observes() {
+            let text = holder.refuse(&refusal);
+            return link.client.send(&error(packets.to_client, &text)).await;
+        }
+        holder.object(refusal)?;
     }
     let answer = holder.in_time(Packets::ask(&mut link.server, command)).await?;
     if answer.first() == Some(&OK) && holder.is_per_transaction() {

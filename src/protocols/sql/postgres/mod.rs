@@ -20,7 +20,7 @@ use self::transaction::Pooled;
 use self::upstream_keys::PostgresUpstreamKeys;
 use crate::base::Reason;
 use crate::config::{
-    Configured, Cover, File, Flag, List, ListenerKeys, Optional, OwnPassword, Reader, Text, Upstream,
+    Configured, Cover, File, Flag, ListenerKeys, Optional, OwnPassword, Reader, RuleList, Text, Upstream,
 };
 use crate::decide::proof::{Case, Finding};
 use crate::gate::Gate;
@@ -51,8 +51,9 @@ section! {
         ..listener: ListenerKeys,
         /// The server.
         upstream: PostgresUpstreamKeys,
-        /// The rules, in order. The first rule that matches a login takes the session.
-        rules: List<RuleKeys> => "[{ name: all, resource: \"pg/{database}\", token: { startup_option: fencegate.token } }]",
+        /// The rules, in order. The first rule that matches a login takes the session. Only a listener with mode: observe
+        /// may have none.
+        rules: RuleList<RuleKeys> => "[{ name: all, resource: \"pg/{database}\", token: { startup_option: fencegate.token } }]",
         /// For TLS on both sides with different certificates. The server then refuses clients that prefer
         /// channel binding. With true, fencegate asks such a client for its password and logs in with it.
         ask_for_password: Flag = "true",

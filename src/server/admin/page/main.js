@@ -12,9 +12,11 @@ import { badge, code, empty, field, form, hint, notice, setClock, time } from ".
 import { refusalsScreen } from "./refusals.js";
 import { rulesScreen } from "./rules.js";
 import { alerts, systemScreen } from "./system.js";
+import { trafficScreen } from "./traffic.js";
 
 const SCREENS = new Map([
   ["refusals", refusalsScreen],
+  ["traffic", trafficScreen],
   ["fences", fencesScreen],
   ["fence", fenceScreen],
   ["rules", rulesScreen],

@@ -27,6 +27,8 @@ pub struct PendingReply<'a> {
     pub followers: u32,
     /// The client wants no reply.
     pub muted: bool,
+    /// The command writes without a fence, and `fencegate traffic` wants its time.
+    pub is_timed: bool,
     /// The resources for which the command was compared, in the order of its flight's fences. A write that is held
     /// behind a `MULTI` has them before it has a flight.
     pub resources: Resources,
@@ -149,6 +151,7 @@ impl<'a> PendingReply<'a> {
             in_transaction: false,
             followers: 0,
             muted: false,
+            is_timed: false,
             resources: Resources::new(),
         }
     }

@@ -150,6 +150,8 @@ impl<'a> Relay<'a> {
             if !reply.kind.is_blocking() {
                 check_duration(&self.env, &self.server, 1, took);
             }
+        } else if let Some(sent) = reply.sent.filter(|_| reply.is_timed) {
+            check_duration(&self.env, &self.server, 0, sent.elapsed());
         }
         let fine = !frame.is_error();
         if fine {
@@ -292,12 +294,15 @@ impl<'a> Relay<'a> {
     }
 }
 
-/// Warns of slow writes without proof. The time in which their replies have waited for the client doesn't count.
+/// Warns if so many `fenced` writes are slow, and have no proof. With 0, it only notes the time of an observed write.
+/// The time in which their replies have waited for the client doesn't count.
 #[inline]
-fn check_duration(env: &Env<'_>, server: &Server, writes: u64, took: Duration) {
-    if !(server.is_provable && env.gate.settings.keys.upstream.proof) {
-        let took = server.resumed_at.map_or(took, |at| at.elapsed().min(took));
-        env.gate.check_duration(writes, took, env.peer.ip);
+fn check_duration(env: &Env<'_>, server: &Server, fenced: u64, took: Duration) {
+    let of_store = || server.resumed_at.map_or(took, |at| at.elapsed().min(took));
+    if fenced == 0 {
+        env.gate.traffic.note_write_time(of_store());
+    } else if !(server.is_provable && env.gate.settings.keys.upstream.proof) {
+        env.gate.check_duration(fenced, of_store(), env.peer.ip);
     }
 }
 

@@ -1,0 +1,84 @@
+//! `fencegate traffic`: asks running gates what they have seen, and joins their reports.
+
+mod pattern;
+mod show;
+mod suggest;
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::admin_client::{AdminOptions, Client, Reply, not_a_gate};
+use super::failed::{Failed, print};
+use crate::observe::recent::traffic::{Assessment, TrafficReport};
+
+/// The arguments of `fencegate traffic`.
+#[derive(clap::Args)]
+#[command(
+    mut_arg("admin", |admin| admin.action(clap::ArgAction::Append).value_delimiter(',').help(ADMIN_HELP)),
+    after_help = EXIT_CODES
+)]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    admin: AdminOptions,
+    /// Print the report as JSON.
+    #[arg(long)]
+    json: bool,
+    /// Print a draft of a rule for each kind of write that no rule matches.
+    #[arg(long, conflicts_with = "json")]
+    suggest: bool,
+    /// Forget what was seen, and begin a new report.
+    #[arg(long, conflicts_with_all = ["json", "suggest"])]
+    reset: bool,
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
+    let clients = arguments.admin.clients()?;
+    if arguments.reset {
+        for client in &clients {
+            checked(
+                client,
+                client.call("POST", RESET_PATH, Some(json!({})), TIME_LIMIT)?,
+            )?;
+            print(&format!("{} has begun a new report", client.address()))?;
+        }
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut report = TrafficReport::default();
+    for client in &clients {
+        let reply = checked(client, client.call("GET", PATH, None, TIME_LIMIT)?)?;
+        report.join(serde_json::from_value(reply.value).map_err(|_| not_a_gate())?);
+    }
+    if arguments.suggest {
+        return print(&suggest::draft(&report)).map(|()| ExitCode::SUCCESS);
+    }
+    let assessment = Assessment::of(report);
+    print(&match arguments.json {
+        true => show::json(&assessment),
+        false => show::text(&assessment),
+    })?;
+    Ok(ExitCode::from(if assessment.ready { 0 } else { super::FAILED }))
+}
+
+/// The reply, or an error that names its gate.
+fn checked(client: &Client, reply: Reply) -> Result<Reply, Failed> {
+    let address = client.address();
+    if reply.status == 404 && reply.value["reason"] == "not-found" {
+        return Err(Failed::now(format!(
+            "the gate at {address} is too old for this command; upgrade it"
+        )));
+    }
+    reply.error_for_status().map_err(|mut failed| {
+        failed.message.insert_str(0, &format!("{address}: "));
+        failed
+    })
+}
+
+const PATH: &str = "/api/v1/traffic";
+const RESET_PATH: &str = "/api/v1/traffic/reset";
+const TIME_LIMIT: Duration = Duration::from_secs(30);
+const ADMIN_HELP: &str = "The admin address of a running gate: HOST:PORT or https://HOST:PORT. Repeat it for several gates \
+    [default: 127.0.0.1:9901]";
+const EXIT_CODES: &str = "The report exits with 0 only if writes with tokens have come, all kinds have fitted into it, and \
+    enforcing refuses nothing but stale tokens. Otherwise it exits with 1.";

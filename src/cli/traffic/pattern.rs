@@ -1,0 +1,112 @@
+//! Turns the shape of a path or a key into the pattern of a rule, and into a resource's name. A client's text stays fixed
+//! text, whatever it looks like.
+
+use crate::base::percent::decoded;
+use crate::decide::rules::Pattern;
+use crate::decide::rules::redis::KeyPattern;
+use crate::observe::recent::traffic::shape::{Piece, pieces};
+
+/// What a rule needs to take the requests of one shape.
+pub(super) struct Draft {
+    pub(super) pattern: String,
+    /// The shape up to its first id, because a coarser resource is the safer one.
+    pub(super) resource: String,
+    /// The words of the shape, as the name of a rule.
+    pub(super) name: String,
+    pub(super) ids: usize,
+}
+
+/// `None` if no pattern can take the path.
+pub(super) fn for_path(shape: &str) -> Option<Draft> {
+    let mut all = pieces(shape);
+    let mut pattern = String::new();
+    for piece in &mut all {
+        match piece {
+            Piece::Text(text) => {
+                *text = String::from_utf8(decoded(text)?).ok()?;
+                let segments: Vec<String> = text.split('/').map(fixed).collect();
+                pattern += &segments.join("/");
+            }
+            Piece::Id(id) => pattern += &format!("{{{id}}}"),
+            Piece::Rest => pattern += "{*rest}",
+        }
+    }
+    Pattern::parse(&pattern).ok()?;
+    Some(draft(pattern, &all))
+}
+
+/// `None` if no pattern can take the key.
+pub(super) fn for_key(shape: &str) -> Option<Draft> {
+    let all = pieces(shape);
+    let write = |piece: &Piece| match piece {
+        Piece::Text(text) => fixed(text),
+        Piece::Id(id) => format!("{{{id}}}"),
+        Piece::Rest => "*".into(),
+    };
+    let pattern: String = all.iter().map(write).collect();
+    KeyPattern::parse(&pattern).ok()?;
+    Some(draft(pattern, &all))
+}
+
+/// Whether a rule can list this text as a command.
+pub(super) fn is_command(text: &str) -> bool {
+    let is_word = |word: &str| {
+        word.starts_with(|first: char| first.is_ascii_alphabetic())
+            && word
+                .bytes()
+                .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+    };
+    text.splitn(2, ' ').all(is_word)
+}
+
+/// Quotes a text that could be read as the syntax of a pattern.
+fn fixed(text: &str) -> String {
+    let is_plain = |character: char| character.is_alphanumeric() || "-_.:/".contains(character);
+    match text.chars().all(is_plain) && !text.starts_with(':') || text == ":" {
+        true => text.into(),
+        false => format!("{{'{text}'}}"),
+    }
+}
+
+fn draft(pattern: String, pieces: &[Piece]) -> Draft {
+    let first_id = pieces.iter().position(|piece| matches!(piece, Piece::Id(_)));
+    let mut resource = words(&pieces[..first_id.unwrap_or(pieces.len())]);
+    resource.extend(first_id.map(|_| "{id}".to_owned()));
+    let or_root = |text: String| if text.is_empty() { "root".into() } else { text };
+    Draft {
+        pattern,
+        resource: or_root(resource.join("/")),
+        name: or_root(name_of(&words(pieces).join(" "))),
+        ids: pieces
+            .iter()
+            .filter(|piece| !matches!(piece, Piece::Text(_)))
+            .count(),
+    }
+}
+
+fn words(pieces: &[Piece]) -> Vec<String> {
+    let texts = pieces.iter().filter_map(|piece| match piece {
+        Piece::Text(text) => Some(text),
+        Piece::Id(_) | Piece::Rest => None,
+    });
+    let words =
+        texts.flat_map(|text| text.split(|character: char| !character.is_alphanumeric() && character != '-'));
+    let words = words
+        .map(|word| word.trim_matches('-'))
+        .filter(|word| !word.is_empty());
+    words.map(str::to_owned).collect()
+}
+
+/// The letters and digits of a text, with dashes between its words. It may be empty.
+pub(super) fn name_of(text: &str) -> String {
+    let words = text.split(|character: char| !character.is_ascii_alphanumeric());
+    let mut name = words
+        .filter(|word| !word.is_empty())
+        .collect::<Vec<_>>()
+        .join("-");
+    name.truncate(NAME_BYTES_MAX);
+    name.to_ascii_lowercase()
+}
+
+/// It leaves room for a number.
+const NAME_BYTES_MAX: usize = 48;

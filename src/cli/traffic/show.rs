@@ -1,0 +1,87 @@
+//! The report as text. Much of it comes from clients, so each line loses its control characters.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::cli::text::{escaped_in_quotes, plain, table};
+use crate::observe::recent::traffic::{Assessment, Enforcing, KindOfRequest, ListenerTraffic};
+
+pub(super) fn json(assessment: &Assessment) -> String {
+    escaped_in_quotes(&json!(assessment).to_string())
+}
+
+pub(super) fn text(assessment: &Assessment) -> String {
+    let gates = assessment.report.gates.len();
+    let listeners = assessment.report.listeners.iter();
+    let mut parts: Vec<String> = listeners.map(|one| listener(one, gates)).collect();
+    parts.extend(list("warnings:", &assessment.warnings));
+    parts.extend(list("this report can't judge:", &assessment.unjudged));
+    parts.push(list("not ready to enforce:", &assessment.obstacles).unwrap_or(READY.into()));
+    parts.join("\n\n")
+}
+
+fn listener(listener: &ListenerTraffic, gates: usize) -> String {
+    let mut heading = format!(
+        "listener {}, in the last {}",
+        listener.name,
+        time_span(listener.seconds)
+    );
+    if gates > 1 {
+        heading += &format!(", at up to {gates} gates");
+    }
+    let rows: Vec<Value> = listener.kinds.iter().map(row).collect();
+    let kinds = match rows.is_empty() {
+        true => "no request was observed, refused or left unmatched".into(),
+        false => table(&["count", "request", "rule", "enforcing", "last_client"], &rows),
+    };
+    let slowest = listener
+        .slowest_write_ms
+        .map(|ms| format!("{:?}", Duration::from_millis(ms)));
+    format!(
+        "{}:\n{kinds}\nslowest write: {}; settle_after: {:?}",
+        plain(&heading),
+        slowest.as_deref().unwrap_or("none was timed"),
+        Duration::from_millis(listener.settle_after_ms)
+    )
+}
+
+fn row(kind: &KindOfRequest) -> Value {
+    let reason = kind.reason.as_deref().unwrap_or_default();
+    let enforcing = match kind.enforcing {
+        Enforcing::Refuse if kind.forwarded => format!("would refuse: {reason}"),
+        Enforcing::Refuse => format!("has refused: {reason}"),
+        Enforcing::Pass if kind.write => "passes without a fence".into(),
+        Enforcing::Pass => "passes as a read".into(),
+        Enforcing::Admit => "admits its token".into(),
+    };
+    json!({
+        "count": kind.count,
+        "request": kind.request.to_string(),
+        "rule": kind.rule,
+        "enforcing": enforcing,
+        "last_client": kind.last_client,
+    })
+}
+
+/// `None` for an empty list.
+fn list(heading: &str, entries: &[impl AsRef<str>]) -> Option<String> {
+    let lines: Vec<String> = entries
+        .iter()
+        .map(|entry| format!("- {}", plain(entry.as_ref())))
+        .collect();
+    (!lines.is_empty()).then(|| format!("{heading}\n{}", lines.join("\n")))
+}
+
+/// Rounded down.
+pub(super) fn time_span(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds}s"),
+        120..7200 => format!("{}m", seconds / 60),
+        7200..172_800 => format!("{}h", seconds / 3600),
+        _ => format!("{} days", seconds / 86_400),
+    }
+}
+
+const READY: &str =
+    "ready to enforce: writes with tokens have come, and enforcing refuses nothing but stale tokens";

@@ -1,0 +1,211 @@
+//! A draft of rules for the writes that no rule matches. It fences each of them, because only a person can know that a
+//! write needs no fence.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use super::pattern::{self, Draft, name_of};
+use super::show::time_span;
+use crate::cli::text::{counted, escaped_in_quotes, plain};
+use crate::observe::recent::traffic::{ListenerTraffic, Subject, TrafficReport};
+use crate::setup::draft::{Yaml, yaml};
+
+/// The rule for some kinds of writes.
+struct Suggestion {
+    name: String,
+    matches: Yaml,
+    resource: String,
+    /// What the gate can't know about it.
+    doubt: Option<&'static str>,
+    /// The rules with fewer ids come first, so that an id doesn't take a fixed word.
+    ids: usize,
+}
+
+/// What the writes of one rule have in common.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Target<'r> {
+    Path(&'r str),
+    Key(&'r str),
+    Command(&'r str),
+    UndeclaredKeys,
+    Database(&'r str),
+}
+
+/// The writes with one target.
+#[derive(Default)]
+struct Writes<'r> {
+    verbs: BTreeSet<&'r str>,
+    count: u64,
+}
+
+/// YAML with a key `rules` for each listener that needs some.
+pub(super) fn draft(report: &TrafficReport) -> String {
+    let drafts: Vec<String> = report.listeners.iter().filter_map(for_listener).collect();
+    match drafts.is_empty() {
+        true => "# No write has come that lacks a rule.".into(),
+        false => format!("{PREFACE}\n{}", drafts.join("\n---\n")),
+    }
+}
+
+fn for_listener(listener: &ListenerTraffic) -> Option<String> {
+    let by_target = unmatched_writes(listener);
+    if by_target.is_empty() {
+        return None;
+    }
+    let span = time_span(listener.seconds);
+    let mut lines = vec![comment(&format!(
+        "For the listener {}, from the last {span}.",
+        listener.name
+    ))];
+    if listener.left_out > 0 {
+        lines.push(comment(
+            "The report is full, so some kinds may be missing. Ask again after you have added these rules.",
+        ));
+    }
+    let mut rules = Vec::new();
+    for (target, writes) in &by_target {
+        match suggest(target) {
+            Some(suggestion) => rules.push((suggestion, writes)),
+            None => lines.push(comment(&format!(
+                "No pattern can name {}; give it a rule with a capture.",
+                target.text()
+            ))),
+        }
+    }
+    rules.sort_by_key(|(suggestion, _)| suggestion.ids);
+    lines.extend((!rules.is_empty()).then(|| "rules:".into()));
+    let mut names: HashSet<String> = listener.rules.iter().cloned().collect();
+    for (mut suggestion, writes) in rules {
+        suggestion.name = unused_name(&suggestion.name, &mut names);
+        let own = lines_of(suggestion, writes, &listener.protocol);
+        lines.extend(own.iter().map(|line| format!("  {line}")));
+    }
+    Some(lines.join("\n"))
+}
+
+fn unmatched_writes(listener: &ListenerTraffic) -> BTreeMap<Target<'_>, Writes<'_>> {
+    let mut by_target = BTreeMap::<_, Writes<'_>>::new();
+    for kind in listener.kinds.iter().filter(|kind| kind.is_unmatched_write()) {
+        let (target, verb) = match &kind.request {
+            // A pattern ignores a slash at the end.
+            Subject::Path { method, path } => (
+                Target::Path(
+                    path.strip_suffix('/')
+                        .filter(|rest| !rest.is_empty())
+                        .unwrap_or(path),
+                ),
+                Some(method),
+            ),
+            Subject::Key { command, key } => (Target::Key(key), Some(command)),
+            Subject::Command {
+                command,
+                undeclared_keys: true,
+            } => (Target::UndeclaredKeys, Some(command)),
+            Subject::Command { command, .. } => (Target::Command(command), None),
+            Subject::Login { database, .. } => (Target::Database(database), None),
+            Subject::Other => continue,
+        };
+        let writes = by_target.entry(target).or_default();
+        writes.verbs.extend(verb.map(|verb| &**verb));
+        writes.count = writes.count.saturating_add(kind.count);
+    }
+    by_target
+}
+
+fn suggest(target: &Target<'_>) -> Option<Suggestion> {
+    let of_pattern = |key, draft: Draft, without_id| Suggestion {
+        matches: Yaml::Map(Vec::new()).with(key, draft.pattern),
+        doubt: (!draft.resource.ends_with("{id}")).then_some(without_id),
+        name: draft.name,
+        resource: draft.resource,
+        ids: draft.ids,
+    };
+    let whole = |name: &str, matches, resource: &str, doubt| Suggestion {
+        name: Some(name_of(name))
+            .filter(|name| !name.is_empty())
+            .unwrap_or("rule".into()),
+        matches,
+        resource: resource.into(),
+        doubt: Some(doubt),
+        ids: 0,
+    };
+    Some(match *target {
+        Target::Path(shape) => of_pattern("path", pattern::for_path(shape)?, NO_ID_IN_PATH),
+        Target::Key(shape) => of_pattern("keys", pattern::for_key(shape)?, NO_ID_IN_KEY),
+        Target::Command(name) if pattern::is_command(name) => {
+            whole(name, yaml! { commands: vec![name] }, "all-keys", NO_KEY)
+        }
+        Target::UndeclaredKeys => whole("scripts", yaml! { undeclared_keys: "true" }, "all-keys", NO_KEY),
+        Target::Database(name) if !name.is_empty() && !name.contains('*') && plain(name) == name => {
+            whole(name, yaml! { database: name }, "{database}", WHOLE_DATABASE)
+        }
+        Target::Command(_) | Target::Database(_) => return None,
+    })
+}
+
+fn lines_of(suggestion: Suggestion, writes: &Writes<'_>, protocol: &str) -> Vec<String> {
+    let verbs: Vec<&str> = writes.verbs.iter().copied().take(VERBS_MAX).collect();
+    let mut about = counted(usize::try_from(writes.count).unwrap_or(usize::MAX), "request");
+    if !verbs.is_empty() {
+        about += &format!(" with {}", verbs.join(", "));
+    }
+    about += ".";
+    about.extend(suggestion.doubt.map(|doubt| format!(" {doubt}")));
+    let rule = yaml! {
+        name: suggestion.name,
+        match: suggestion.matches,
+        resource: suggestion.resource,
+        token: usual_token(protocol),
+    };
+    let lines = rule.lines().into_iter().enumerate();
+    let lines =
+        lines.map(|(at, line)| format!("{} {}", if at == 0 { '-' } else { ' ' }, escaped_in_quotes(&line)));
+    std::iter::once(comment(&about)).chain(lines).collect()
+}
+
+/// Where `hold` puts the token.
+fn usual_token(protocol: &str) -> Yaml {
+    match protocol {
+        "redis" => yaml! { connection: "true" },
+        "postgres" => yaml! { startup_option: "fencegate.token" },
+        "mysql" => yaml! { connection_attribute: "fencing_token" },
+        _ => yaml! { header: "Fencing-Token" },
+    }
+}
+
+fn unused_name(wanted: &str, used: &mut HashSet<String>) -> String {
+    let mut name = wanted.to_owned();
+    let mut number = 1;
+    while !used.insert(name.clone()) {
+        number += 1;
+        name = format!("{wanted}-{number}");
+    }
+    name
+}
+
+/// One line, whatever the text has.
+fn comment(text: &str) -> String {
+    format!("# {}", plain(text))
+}
+
+impl Target<'_> {
+    fn text(&self) -> &str {
+        match self {
+            Target::Database("") => "a login without a database",
+            Target::Path(text) | Target::Key(text) | Target::Command(text) | Target::Database(text) => text,
+            Target::UndeclaredKeys => "a script",
+        }
+    }
+}
+
+const VERBS_MAX: usize = 8;
+const PREFACE: &str = "\
+# A draft for you to edit. The gate can't know:
+# - which requests change the same data. Give all of them the same resource.
+# - which ids are in bodies, queries or header fields. Add captures for them.
+# - whether a write changes data that needs a fence, or whether a read writes.";
+const NO_ID_IN_PATH: &str = "The path has no id. Is there one in the body?";
+const NO_ID_IN_KEY: &str = "The key has no id.";
+const NO_KEY: &str =
+    "It names no key, so it could change the data of other rules. If no client needs it, use action: deny.";
+const WHOLE_DATABASE: &str =
+    "This fences the whole database. For a pool of connections, add scope: transaction.";

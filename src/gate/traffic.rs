@@ -1,0 +1,58 @@
+//! A gate's record of its traffic. Each refusal comes here on its way to the log.
+
+use std::sync::Arc;
+
+use super::{Gate, Protocol};
+use crate::config::Listener;
+use crate::decide::rules::{Mode, Rules};
+use crate::observe::Decision;
+use crate::observe::events::Refusal;
+use crate::observe::recent::traffic::{ListenerTraffic, Subject, Traffic};
+
+/// The record for a new gate. That of the gate which it replaces goes on, unless a reload has changed the listener or the
+/// locks: then its counts would not say what enforcing does now.
+pub(super) fn record_for<P: Protocol>(
+    listener: &Listener,
+    rules: &P::Rules,
+    replaced: Option<&Gate<P>>,
+) -> Arc<Traffic> {
+    let digest = |listener: &Listener| listener.session_keys.get().map(|keys| keys.digest);
+    let unchanged = replaced.filter(|old| {
+        digest(listener).is_some_and(|new| Some(new) == digest(&old.listener))
+            && rules.former().guards == P::rules(&old.settings).former().guards
+    });
+    if let Some(old) = unchanged {
+        return Arc::clone(&old.traffic);
+    }
+    let names = rules.terms().map(|rule| Arc::clone(&rule.name));
+    Arc::new(Traffic::new(listener.mode(), names.collect()))
+}
+
+impl<P: Protocol> Gate<P> {
+    /// Counts a refusal of the rule with this index. A failure of the store is no refusal.
+    pub(crate) fn count_kind_of_refusal(
+        &self,
+        subject: Subject<'_>,
+        rule: Option<usize>,
+        write: bool,
+        refusal: &Refusal<'_>,
+    ) {
+        if Decision::of(refusal.reason).is_some() {
+            self.traffic.count_refusal(subject, rule, write, refusal);
+        }
+    }
+
+    pub(super) fn traffic_report(&self) -> ListenerTraffic {
+        let listener = &self.listener;
+        let modes = P::rules(&self.settings).terms().map(|rule| rule.mode);
+        let observes = modes.chain([listener.mode()]).any(|mode| mode == Mode::Observe);
+        let mut report = ListenerTraffic::new(
+            &listener.name,
+            listener.protocol,
+            observes,
+            listener.upstream.settle_after,
+        );
+        self.traffic.fill(&mut report);
+        report
+    }
+}

@@ -1,0 +1,332 @@
+//! The kinds of requests that one listener has observed, refused or left unmatched, for `fencegate traffic`. Like the latest
+//! refusals, they are in memory only, a flood replaces its own entries, and no decision depends on them.
+//!
+//! Each thread counts in a table of its own, so that requests don't wait for each other. A report adds the tables up.
+
+mod assessment;
+mod report;
+pub(crate) mod shape;
+
+use std::borrow::Cow;
+use std::fmt;
+use std::hash::BuildHasher;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use foldhash::quality::RandomState;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+pub(crate) use self::assessment::Assessment;
+use self::report::SimilarNames;
+pub(crate) use self::report::{Enforcing, KindOfRequest, ListenerTraffic, TrafficReport};
+use super::fair::{FairMap, Share};
+use crate::base::Reason;
+use crate::base::clock::wall_ms;
+use crate::base::per_thread::PerThread;
+use crate::base::time::rfc3339;
+use crate::decide::rules::Mode;
+use crate::decide::rules::verdict::Claims;
+use crate::observe::events::{Refusal, Text};
+
+/// The traffic of one listener under one configuration.
+#[derive(Debug)]
+pub(crate) struct Traffic {
+    only_observes: bool,
+    /// The names of the listener's rules.
+    rules: Box<[Arc<str>]>,
+    since: Mutex<Instant>,
+    hasher: RandomState,
+    tables: PerThread<Mutex<Table>>,
+    /// Rounded up; 0 until a write is timed.
+    slowest_write_ms: AtomicU64,
+}
+
+/// What a request asks for, without its ids: see [`shape`]. A rule's pattern can stand in place of a shape.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Subject<'a> {
+    Path {
+        method: Cow<'a, str>,
+        path: Cow<'a, str>,
+    },
+    Key {
+        command: Cow<'a, str>,
+        key: Cow<'a, str>,
+    },
+    Command {
+        command: Cow<'a, str>,
+        /// It may write keys that it doesn't name.
+        undeclared_keys: bool,
+    },
+    Login {
+        database: Cow<'a, str>,
+        user: Cow<'a, str>,
+    },
+    /// A session of TCP, or a request that the gate could not read.
+    Other,
+}
+
+/// All that requests of one kind have in common.
+#[derive(Clone, Hash, Debug)]
+struct Kind<'a> {
+    subject: Subject<'a>,
+    rule: Option<usize>,
+    write: bool,
+    has_token: bool,
+    outcome: Outcome,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+enum Outcome {
+    Forwarded,
+    WouldBeRefused(Reason),
+    Refused(Reason),
+}
+
+#[derive(Debug)]
+struct Table {
+    kinds: FairMap<Counted>,
+    names: FairMap<SimilarNames>,
+    /// The requests whose kinds have lost their places.
+    left_out: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Counted {
+    kind: Kind<'static>,
+    count: u64,
+    last_client: IpAddr,
+    last_ms: u64,
+}
+
+impl Traffic {
+    pub(crate) fn new(mode: Mode, rules: Box<[Arc<str>]>) -> Traffic {
+        Traffic {
+            only_observes: mode == Mode::Observe,
+            rules,
+            since: Mutex::new(Instant::now()),
+            hasher: RandomState::default(),
+            tables: PerThread::default(),
+            slowest_write_ms: AtomicU64::new(0),
+        }
+    }
+
+    /// Whether a request with these claims is counted if it goes through.
+    #[inline]
+    pub(crate) fn counts(&self, claims: &Claims) -> bool {
+        !claims.is_only_enforced() && (self.only_observes || !claims.is_exempt())
+    }
+
+    /// Counts a request that goes through, and that no rule would refuse.
+    pub(crate) fn count_forwarded(&self, subject: Subject<'_>, claims: &Claims, write: bool, client: IpAddr) {
+        let rule = claims.rule().filter(|_| !claims.writes_unmatched());
+        let kind = Kind {
+            subject,
+            rule,
+            write,
+            has_token: rule.is_some() && claims.all().any(|claim| claim.token.is_some()),
+            outcome: Outcome::Forwarded,
+        };
+        self.count(kind, client);
+    }
+
+    /// Counts a request that is refused, or would be, by the rule with this index.
+    pub(crate) fn count_refusal(
+        &self,
+        subject: Subject<'_>,
+        rule: Option<usize>,
+        write: bool,
+        refusal: &Refusal<'_>,
+    ) {
+        let kind = Kind {
+            subject,
+            rule,
+            write,
+            has_token: refusal.token.is_some(),
+            outcome: match refusal.observed {
+                true => Outcome::WouldBeRefused(refusal.reason),
+                false => Outcome::Refused(refusal.reason),
+            },
+        };
+        self.count(kind, refusal.client);
+    }
+
+    fn count(&self, kind: Kind<'_>, client: IpAddr) {
+        let key = self.hasher.hash_one(&kind);
+        let now_ms = wall_ms();
+        let table = &mut *self.tables.mine().lock();
+        let counted = match table.kinds.get_unless_full(key) {
+            Some(counted) => counted,
+            None => {
+                let share = Share(
+                    self.hasher
+                        .hash_one((client, kind.rule, kind.write, kind.outcome)),
+                );
+                let new = || Counted::new(kind, client);
+                table
+                    .kinds
+                    .touch_and(key, share, new, |lost| table.left_out += lost.count)
+            }
+        };
+        counted.count += 1;
+        counted.last_client = client;
+        counted.last_ms = now_ms;
+    }
+
+    /// Keeps some names of the resources that rules observe in a request.
+    pub(crate) fn note_resources(&self, claims: &Claims) {
+        for claim in claims.all().filter(|claim| claim.mode == Mode::Observe) {
+            let ids = shape::forms_in(claim.resource);
+            let key = self.hasher.hash_one((claim.rule, claim.fence, &ids));
+            let names = &mut self.tables.mine().lock().names;
+            let similar = match names.get_unless_full(key) {
+                Some(similar) => similar,
+                None => names.touch(key, Share(claim.rule as u64), || {
+                    SimilarNames::new(&self.rules[claim.rule], claim.fence, &ids)
+                }),
+            };
+            similar.add(claim.resource);
+        }
+    }
+
+    /// The store has worked on a write for so long.
+    #[inline]
+    pub(crate) fn note_write_time(&self, took: Duration) {
+        let seconds_ms = took.as_secs().saturating_mul(1000);
+        let ms = seconds_ms.saturating_add(took.subsec_nanos().div_ceil(1_000_000).into());
+        if ms > self.slowest_write_ms.load(Ordering::Relaxed) {
+            self.slowest_write_ms.fetch_max(ms, Ordering::Relaxed);
+        }
+    }
+
+    /// Forgets all that was counted.
+    pub(crate) fn reset(&self) {
+        for table in self.tables.iter() {
+            *table.lock() = Table::default();
+        }
+        self.slowest_write_ms.store(0, Ordering::Relaxed);
+        *self.since.lock() = Instant::now();
+    }
+
+    /// Adds all that was counted to the report of its listener.
+    pub(crate) fn fill(&self, report: &mut ListenerTraffic) {
+        report.rules = self.rules.iter().map(ToString::to_string).collect();
+        report.seconds = self.since.lock().elapsed().as_secs();
+        report.slowest_write_ms = Some(self.slowest_write_ms.load(Ordering::Relaxed)).filter(|ms| *ms > 0);
+        for table in self.tables.iter() {
+            let table = table.lock();
+            let kinds: Vec<Counted> = table.kinds.values().cloned().collect();
+            report.resources.extend(table.names.values().cloned());
+            report.left_out += table.left_out;
+            drop(table);
+            report
+                .kinds
+                .extend(kinds.into_iter().map(|counted| self.show(counted)));
+        }
+        report.merge_equal_entries();
+    }
+
+    fn show(
+        &self,
+        Counted {
+            kind,
+            count,
+            last_client,
+            last_ms,
+        }: Counted,
+    ) -> KindOfRequest {
+        let (enforcing, reason) = match kind.outcome {
+            Outcome::Forwarded if kind.has_token => (Enforcing::Admit, None),
+            Outcome::Forwarded => (Enforcing::Pass, None),
+            Outcome::WouldBeRefused(reason) | Outcome::Refused(reason) => (Enforcing::Refuse, Some(reason)),
+        };
+        KindOfRequest {
+            request: kind.subject,
+            rule: kind.rule.map(|rule| self.rules[rule].to_string()),
+            write: kind.write,
+            token: kind.has_token,
+            enforcing,
+            reason: reason.map(|reason| reason.as_str().to_owned()),
+            forwarded: !matches!(kind.outcome, Outcome::Refused(_)),
+            count,
+            last_client,
+            last_at: rfc3339(last_ms),
+        }
+    }
+}
+
+impl Default for Table {
+    fn default() -> Self {
+        Table {
+            kinds: FairMap::new(KINDS_MAX),
+            names: FairMap::new(FORMS_MAX),
+            left_out: 0,
+        }
+    }
+}
+
+impl Counted {
+    fn new(kind: Kind<'_>, client: IpAddr) -> Counted {
+        Counted {
+            kind: Kind {
+                subject: kind.subject.kept(),
+                ..kind
+            },
+            count: 0,
+            last_client: client,
+            last_ms: 0,
+        }
+    }
+}
+
+impl Subject<'_> {
+    /// A copy of bounded size. Commands are in capitals, as people write them.
+    fn kept(&self) -> Subject<'static> {
+        let kept = |text: &str| Cow::Owned(String::from(&*Text::of(text)));
+        match self {
+            Subject::Path { method, path } => Subject::Path {
+                method: kept(method),
+                path: kept(path),
+            },
+            Subject::Key { command, key } => Subject::Key {
+                command: kept(&command.to_ascii_uppercase()),
+                key: kept(key),
+            },
+            Subject::Command {
+                command,
+                undeclared_keys,
+            } => Subject::Command {
+                command: kept(&command.to_ascii_uppercase()),
+                undeclared_keys: *undeclared_keys,
+            },
+            Subject::Login { database, user } => Subject::Login {
+                database: kept(database),
+                user: kept(user),
+            },
+            Subject::Other => Subject::Other,
+        }
+    }
+}
+
+impl fmt::Display for Subject<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Path { method, path } => write!(f, "{method} {path}"),
+            Subject::Key { command, key } => write!(f, "{command} {key}"),
+            Subject::Command { command, .. } => f.write_str(command),
+            Subject::Login { database, user } => write!(f, "database={database} user={user}"),
+            Subject::Other => f.write_str("-"),
+        }
+    }
+}
+
+/// How many kinds a thread keeps, and how many a report has for one listener.
+const KINDS_MAX: usize = 2048;
+/// For how many forms of names a thread keeps examples.
+const FORMS_MAX: usize = 512;
+
+#[cfg(test)]
+mod tests;

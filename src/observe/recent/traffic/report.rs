@@ -1,0 +1,233 @@
+//! The traffic of one or several gates, as the admin address sends it and as `fencegate traffic` reads it.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::shape::IdForm;
+use super::{KINDS_MAX, Subject};
+use crate::base::Reason;
+use crate::observe::events::{TEXT_BYTES_MAX, Text};
+
+/// What some gates have seen.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct TrafficReport {
+    /// A text for each gate's process, so that none counts twice.
+    pub(crate) gates: BTreeSet<String>,
+    pub(crate) listeners: Vec<ListenerTraffic>,
+}
+
+/// What the listeners with one name have seen.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListenerTraffic {
+    pub(crate) name: String,
+    pub(crate) protocol: String,
+    /// The listener or one of its rules has `mode: observe`.
+    pub(crate) observes: bool,
+    /// The names of its rules.
+    pub(crate) rules: BTreeSet<String>,
+    /// For how long each gate has looked, at least.
+    pub(crate) seconds: u64,
+    pub(crate) settle_after_ms: u64,
+    pub(crate) slowest_write_ms: Option<u64>,
+    /// The requests whose kinds have not fitted.
+    pub(crate) left_out: u64,
+    /// Those that stand in the way of enforcing come first.
+    pub(crate) kinds: Vec<KindOfRequest>,
+    pub(super) resources: Vec<SimilarNames>,
+}
+
+/// Requests that differ only in their ids, and that have the same outcome.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct KindOfRequest {
+    pub(crate) request: Subject<'static>,
+    pub(crate) rule: Option<String>,
+    pub(crate) write: bool,
+    /// A rule has read a token in them.
+    pub(crate) token: bool,
+    pub(crate) enforcing: Enforcing,
+    /// The word for the reason of a refusal.
+    pub(crate) reason: Option<String>,
+    pub(crate) forwarded: bool,
+    pub(crate) count: u64,
+    pub(crate) last_client: IpAddr,
+    pub(crate) last_at: String,
+}
+
+/// What enforcing does with a request.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Enforcing {
+    Refuse,
+    /// It goes through without a comparison.
+    Pass,
+    /// Its token is compared, and is not stale.
+    Admit,
+}
+
+/// The resources of one fence whose names have ids of the same forms.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct SimilarNames {
+    pub(super) rule: String,
+    /// The index of the rule's fence.
+    pub(super) fence: usize,
+    pub(super) ids: Vec<IdForm>,
+    pub(super) names: BTreeSet<String>,
+    /// There are more names than these.
+    pub(super) has_more: bool,
+}
+
+impl TrafficReport {
+    /// Adds what other gates have seen. Listeners with the same name and protocol count as one.
+    pub(crate) fn join(&mut self, other: TrafficReport) {
+        if other.gates.is_subset(&self.gates) {
+            return;
+        }
+        self.gates.extend(other.gates);
+        for new in other.listeners {
+            let is_same = |old: &&mut ListenerTraffic| old.name == new.name && old.protocol == new.protocol;
+            match self.listeners.iter_mut().find(is_same) {
+                Some(old) => old.join(new),
+                None => self.listeners.push(new),
+            }
+        }
+    }
+}
+
+impl ListenerTraffic {
+    /// Of a listener that has seen nothing.
+    pub(crate) fn new(name: &str, protocol: &str, observes: bool, settle_after: Duration) -> ListenerTraffic {
+        ListenerTraffic {
+            name: name.into(),
+            protocol: protocol.into(),
+            observes,
+            rules: BTreeSet::new(),
+            seconds: 0,
+            settle_after_ms: u64::try_from(settle_after.as_millis()).unwrap_or(u64::MAX),
+            slowest_write_ms: None,
+            left_out: 0,
+            kinds: Vec::new(),
+            resources: Vec::new(),
+        }
+    }
+
+    fn join(&mut self, other: ListenerTraffic) {
+        self.observes |= other.observes;
+        self.rules.extend(other.rules);
+        self.seconds = self.seconds.min(other.seconds);
+        self.settle_after_ms = self.settle_after_ms.min(other.settle_after_ms);
+        self.slowest_write_ms = self.slowest_write_ms.max(other.slowest_write_ms);
+        self.left_out = self.left_out.saturating_add(other.left_out);
+        self.kinds.extend(other.kinds);
+        self.resources.extend(other.resources);
+        self.merge_equal_entries();
+    }
+
+    /// Also sorts the kinds, and leaves out those beyond the limit.
+    pub(super) fn merge_equal_entries(&mut self) {
+        self.kinds.sort_by(|a, b| a.identity().cmp(&b.identity()));
+        self.kinds.dedup_by(|later, first| first.absorb(later));
+        self.kinds.sort_by_key(|kind| {
+            (
+                !kind.is_obstacle(),
+                !kind.write,
+                kind.enforcing,
+                Reverse(kind.count),
+            )
+        });
+        for lost in self.kinds.drain(KINDS_MAX.min(self.kinds.len())..) {
+            self.left_out = self.left_out.saturating_add(lost.count);
+        }
+        self.resources.sort_by(|a, b| a.identity().cmp(&b.identity()));
+        self.resources.dedup_by(|later, first| first.absorb(later));
+    }
+}
+
+impl KindOfRequest {
+    /// Whether enforcing refuses it for anything but a stale token.
+    pub(crate) fn is_obstacle(&self) -> bool {
+        self.enforcing == Enforcing::Refuse && !self.is_refused_for(Reason::StaleToken)
+    }
+
+    pub(super) fn is_refused_for(&self, reason: Reason) -> bool {
+        self.reason.as_deref() == Some(reason.as_str())
+    }
+
+    /// Whether it is a write that no rule matches.
+    pub(crate) fn is_unmatched_write(&self) -> bool {
+        self.write
+            && self.rule.is_none()
+            && (self.reason.is_none() || self.is_refused_for(Reason::UnmatchedWrite))
+    }
+
+    fn identity(&self) -> impl Ord {
+        (
+            &self.request,
+            &self.rule,
+            self.write,
+            self.token,
+            &self.reason,
+            self.forwarded,
+        )
+    }
+
+    /// Adds the count of `other`, if that is the same kind.
+    fn absorb(&mut self, other: &KindOfRequest) -> bool {
+        if self.identity() != other.identity() {
+            return false;
+        }
+        self.count = self.count.saturating_add(other.count);
+        if other.last_at > self.last_at {
+            self.last_client = other.last_client;
+            self.last_at.clone_from(&other.last_at);
+        }
+        true
+    }
+}
+
+impl SimilarNames {
+    pub(super) fn new(rule: &str, fence: usize, ids: &[IdForm]) -> SimilarNames {
+        SimilarNames {
+            rule: rule.into(),
+            fence,
+            ids: ids.into(),
+            names: BTreeSet::new(),
+            has_more: false,
+        }
+    }
+
+    pub(super) fn add(&mut self, name: &str) {
+        if self.has_more {
+            return;
+        }
+        let cut = (name.len() > TEXT_BYTES_MAX).then(|| Text::of(name));
+        let name = cut.as_deref().unwrap_or(name);
+        if self.names.contains(name) {
+            return;
+        }
+        self.has_more = self.names.len() >= NAMES_MAX;
+        if !self.has_more {
+            self.names.insert(name.into());
+        }
+    }
+
+    fn identity(&self) -> impl Ord {
+        (&self.rule, self.fence, &self.ids)
+    }
+
+    /// Adds the names of `other`, if they have the same form.
+    fn absorb(&mut self, other: &SimilarNames) -> bool {
+        if self.identity() != other.identity() {
+            return false;
+        }
+        other.names.iter().for_each(|name| self.add(name));
+        self.has_more |= other.has_more;
+        true
+    }
+}
+
+/// So many names of one form are kept. A form with more names is a usual one.
+const NAMES_MAX: usize = 8;

@@ -1,0 +1,42 @@
+//! Counts a session's statements for `fencegate traffic`.
+
+use super::Holder;
+use crate::decide::rules::verdict::Verdict;
+use crate::observe::recent::traffic::{Subject, shape};
+use crate::protocols::sql::Dialect;
+
+impl<D: Dialect> Holder<'_, D> {
+    /// Whether its statements are counted if they go through.
+    #[inline]
+    pub(in crate::protocols::sql) fn is_counted(&self) -> bool {
+        self.gate().traffic.counts(&self.claims)
+    }
+
+    /// Counts a login or a statement that goes through, and that no rule would refuse.
+    #[inline(never)]
+    pub(super) fn count_forwarded(&self) {
+        let traffic = &self.gate().traffic;
+        traffic.count_forwarded(
+            self.subject(),
+            &self.claims,
+            self.may_write(),
+            self.origin.client(),
+        );
+    }
+
+    /// The gate takes each statement for a write, unless the session is read-only or would be.
+    pub(in crate::protocols::sql) fn may_write(&self) -> bool {
+        self.rule().is_none() || self.is_per_transaction() || self.claims.verdict() != Verdict::Pass
+    }
+
+    /// A user's name can hold a token, so it loses its ids.
+    pub(super) fn subject(&self) -> Subject<'_> {
+        if self.login.user.is_empty() {
+            return Subject::Other;
+        }
+        Subject::Login {
+            database: self.login.database.as_str().into(),
+            user: shape::of_key(self.login.user.as_bytes()).into(),
+        }
+    }
+}

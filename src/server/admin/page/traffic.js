@@ -1,0 +1,92 @@
+// The screen "Traffic": the kinds of requests that the listeners have seen, and what enforcing would do with them.
+
+import { get, post } from "./api.js";
+import { el } from "./dom.js";
+import {
+  ago, badge, button, code, counted, duration, empty, hint, link, notice, number, requestRefresh, searchForm, section,
+  small, strong, table, toast,
+} from "./parts.js";
+
+const ROWS_MAX = 50;
+
+export function trafficScreen(query) {
+  return {
+    title: "Traffic",
+    tab: "traffic",
+    controls: [
+      hint("The requests that this gate has observed, refused or left unmatched. Those that differ only in their ids share a row."),
+      searchForm("traffic", query, "Request, rule, reason or last client"),
+    ],
+    load: () => loadTraffic(query),
+  };
+}
+
+async function loadTraffic(query) {
+  const report = await get("traffic");
+  return [
+    verdict(report),
+    report.warnings.map((warning) => notice("warn", warning)),
+    report.listeners.map((listener) => listenerSection(listener, query)),
+    section("This report can't judge", el("ul", {}, report.unjudged.map((text) => el("li", {}, text))),
+      hint("It begins again when a reload changes a listener. ", code("fencegate traffic"), " joins the reports of several gates."),
+      button("Begin a new report", reset)),
+  ];
+}
+
+function verdict({ ready, obstacles }) {
+  if (ready) {
+    return notice("good", strong("Ready to enforce."),
+      " Writes with tokens have come, and enforcing refuses nothing but stale tokens.");
+  }
+  return el("div", { class: "notice bad" }, strong("Not ready to enforce."),
+    el("ul", {}, obstacles.map((text) => el("li", {}, withCommands(text)))));
+}
+
+/** The gate puts commands between backticks. */
+const withCommands = (text) => text.split("`").map((part, at) => (at % 2 === 1 ? code(part) : part));
+
+function listenerSection(listener, query) {
+  const search = query.search?.toLowerCase() ?? "";
+  const found = listener.kinds.filter((kind) =>
+    [requestText(kind), kind.rule, kind.reason, kind.last_client].some((text) => text?.toLowerCase().includes(search)));
+  const shown = "all" in query ? found : found.slice(0, ROWS_MAX);
+  const slowest = listener.slowest_write_ms === null ? "none was timed" : duration(listener.slowest_write_ms);
+  return section(`Listener ${listener.name}`,
+    hint(`In the last ${duration(listener.seconds * 1000)}: ${counted(listener.kinds.length, "kind")}. `,
+      `Slowest write: ${slowest}; `, code("settle_after"), `: ${duration(listener.settle_after_ms)}.`),
+    shown.length < found.length &&
+      hint(`The first ${shown.length} of ${number(found.length)} rows are shown. `, link("traffic", { ...query, all: "" }, "Show all")),
+    shown.length > 0 ? kindsTable(listener, shown) :
+      empty(search ? "No kind of request fits this search." : "No request was observed, refused or left unmatched."));
+}
+
+function kindsTable(listener, kinds) {
+  const keyOf = (kind) => JSON.stringify([kind.request, kind.rule, kind.write, kind.token, kind.reason, kind.forwarded]);
+  return el("div", { class: "traffic" }, table(`Traffic of ${listener.name}`, kinds, keyOf, [
+    ["Request", (kind) => (requestText(kind) ? code(requestText(kind)) : "A connection")],
+    ["Count", (kind) => number(kind.count), "number"],
+    ["Rule", (kind) => (kind.rule === null ? "No rule" : code(kind.rule))],
+    ["Enforcing", (kind) => enforcing(kind, listener)],
+    ["Last client", (kind) => [code(kind.last_client), small(ago(kind.last_at))]],
+  ]));
+}
+
+function requestText({ request }) {
+  if (request === null) return "";
+  if ("database" in request) return `database=${request.database} user=${request.user}`;
+  return [request.method ?? request.command, request.path ?? request.key].filter(Boolean).join(" ");
+}
+
+function enforcing({ enforcing, reason, forwarded, write, rule }, listener) {
+  if (enforcing === "admit") return badge("good", "admits its token");
+  if (enforcing === "pass") return write ? badge("warn", "passes without a fence") : badge("plain", "passes as a read");
+  return [
+    badge(reason === "stale-token" ? "warn" : "bad", `${forwarded ? "would refuse" : "has refused"}: ${reason}`),
+    small(link("refusals", { listener: listener.name, rule: rule ?? "", search: reason }, "Latest of these refusals")),
+  ];
+}
+
+async function reset() {
+  if (!confirm("Forget what this gate has counted, for all listeners?")) return;
+  await post("traffic/reset").then(requestRefresh, (error) => toast(error.message));
+}

@@ -1,0 +1,42 @@
+//! Shows what the listeners have observed, refused or left unmatched, and begins a new report.
+
+use axum::Json;
+use axum::extract::State;
+use serde_json::{Value, json};
+
+use super::problem::Problem;
+use super::{Admin, blocking};
+use crate::base::time::rfc3339;
+use crate::observe::instance;
+use crate::observe::recent::traffic::{Assessment, TrafficReport};
+
+/// `GET /api/v1/traffic`.
+pub(super) async fn show(State(admin): State<Admin>) -> Result<Json<Assessment>, Problem> {
+    blocking(move || {
+        let gates = admin.gates.load_full();
+        Json(Assessment::of(TrafficReport {
+            gates: [format!(
+                "{} since {}",
+                instance(),
+                rfc3339(admin.metrics.recent.since_ms)
+            )]
+            .into(),
+            listeners: gates.iter().filter_map(|(_, gate)| gate.traffic()).collect(),
+        }))
+    })
+    .await
+}
+
+/// `POST /api/v1/traffic/reset`.
+pub(super) async fn reset(State(admin): State<Admin>) -> Result<Json<Value>, Problem> {
+    blocking(move || {
+        admin
+            .gates
+            .load()
+            .iter()
+            .for_each(|(_, gate)| gate.reset_traffic());
+        tracing::info!("an operator has begun a new report of the traffic");
+        Json(json!({ "reset": true }))
+    })
+    .await
+}
