@@ -22,6 +22,7 @@ BLOCK = r"(?m)^ *```(\w+)\n((?:(?! *```).*\n)*) *```(?:\n\n *```text\n((?:(?! *`
 VARYING = {
     "time": r"\d{4}-\d\d-\d\dT[\d:.]+Z",
     "duration": r"\d+ ms\b",
+    "time of a report": r"(?<=in the last )\d+s|(?<=slowest write: )[\d.]+m?s",
     "version": r"(?<=PostgreSQL )\d+\.\d+",
     "token from a clock": r"\b\d{16,}\b",
     "tokens of verify": r"\d+ passed, then token \d+",

@@ -318,12 +318,14 @@ def lock_down():
 
 
 def going_live():
-    sh(GATE, f"mkdir -p files/scratch && ln -s {ROOT}/config")
-    start(GATE, "rclone serve webdav files --addr 127.0.0.1:9000")
-    until(GATE, "curl http://127.0.0.1:9000")
     guide = Guide("docs/going-live.md")
-    for step in "123":
-        guide.run(GATE, f"adoption-{step}")
+    shutil.copy(ROOT / "examples/api/shop.py", DATA / "gate")
+    guide.save(GATE, "fence.yaml", "work.sh")
+    (DATA / "gate/rules.yaml").write_text(textwrap.indent(guide.text("# rules.yaml"), "    "))
+    assert "warning" not in sh(GATE, "fencegate check 2>&1")
+    for part in ["shop.py &", "env API=", "# fails: not ready", "--suggest\n", "cat rules.yaml", "sed -i"]:
+        guide.run(GATE, part)
+    assert "has refused: stale-token" in sh(GATE, "fencegate traffic")
     guide.assert_all_used()
 
 
