@@ -210,10 +210,18 @@ fn details(fence: &Value) -> String {
         "refused",
         "raised_at",
     ];
+    let is_there = |member: &&str| fence.get(member).is_some();
+    let line = |member: &str, width: usize| format!("{member:<width$} {}", cell(&fence[member]));
     let members = members
         .into_iter()
-        .chain(fence.get("waits_for").map(|_| "waits_for"));
-    let lines = members.map(|member| format!("{member:<10} {}", cell(&fence[member])));
+        .chain(["raised_by", "waits_for"].into_iter().filter(is_there));
+    let of_raiser = ["raiser_gate", "raiser_login", "raiser_says", "raiser_says_lock"];
+    let lines = members.map(|member| line(member, 10)).chain(
+        of_raiser
+            .into_iter()
+            .filter(is_there)
+            .map(|member| line(member, 16)),
+    );
     lines.collect::<Vec<_>>().join("\n")
 }
 

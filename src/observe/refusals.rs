@@ -252,6 +252,7 @@ fn log_whole(refusal: &Refusal<'_>, remarks: &Remarks) {
         highest = refusal.highest,
         raised_by = last.map(|last| tracing::field::display(last.by)),
         raised_at = last.map(|last| rfc3339(last.at_ms)),
+        raiser_gate = remarks.raiser_gate.as_deref(),
         detail = Some(refusal.detail).filter(|detail| !detail.is_empty()),
         raised_by_read = remarks.by_read.then_some(true),
         advice = remarks.by_read.then_some(READ_ADVICE),

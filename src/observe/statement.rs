@@ -77,11 +77,11 @@ impl Stated {
 
     /// The statement for people; `None` if the client has said nothing.
     pub(crate) fn decoded(&self) -> Option<Arc<Statement>> {
-        let holder = readable(&percent_decode(&self.holder).decode_utf8_lossy());
-        let lock = readable(&percent_decode(&self.lock).decode_utf8_lossy());
-        let login = readable(&String::from_utf8_lossy(&self.login));
-        (holder.is_some() || lock.is_some() || login.is_some())
-            .then(|| Arc::new(Statement { holder, lock, login }))
+        Statement::of(
+            &percent_decode(&self.holder).decode_utf8_lossy(),
+            &percent_decode(&self.lock).decode_utf8_lossy(),
+            &String::from_utf8_lossy(&self.login),
+        )
     }
 }
 
@@ -92,7 +92,7 @@ fn keep_start(room: &mut Vec<u8>, encoded: &[u8]) {
 }
 
 /// `�` replaces all that controls a terminal, or hides or reorders text.
-fn readable(decoded: &str) -> Option<Box<str>> {
+pub(crate) fn readable(decoded: &str) -> Option<Box<str>> {
     let is_unsafe = |c: char| {
         c.is_control()
             || matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
@@ -114,6 +114,15 @@ pub(crate) struct Statement {
     /// The lock that it names.
     pub(crate) lock: Option<Box<str>>,
     pub(crate) login: Option<Box<str>>,
+}
+
+impl Statement {
+    /// Makes these decoded texts safe to show. `None` if all are empty.
+    pub(crate) fn of(holder: &str, lock: &str, login: &str) -> Option<Arc<Statement>> {
+        let [holder, lock, login] = [holder, lock, login].map(readable);
+        (holder.is_some() || lock.is_some() || login.is_some())
+            .then(|| Arc::new(Statement { holder, lock, login }))
+    }
 }
 
 /// Keeps the statements of the latest raises alive. All who remember a raise have only a weak reference, so
@@ -160,6 +169,8 @@ pub(crate) struct Remarks {
     pub(crate) client: Option<Arc<Statement>>,
     /// For a stale token: the statement of the client that has raised the mark.
     pub(crate) raiser: Option<Arc<Statement>>,
+    /// For a stale token: the gate at which the mark was raised, if the gates share their marks.
+    pub(crate) raiser_gate: Option<Arc<str>>,
     /// For a raise: a read has made it. For a refusal: a read has shut out this write, and the reader may hold
     /// another lock.
     pub(crate) by_read: bool,
@@ -171,6 +182,7 @@ impl Remarks {
         Remarks {
             client: raiser.statement.upgrade(),
             raiser: None,
+            raiser_gate: None,
             by_read: raiser.read,
         }
     }

@@ -28,6 +28,7 @@ mod passing;
 mod policy;
 mod probe;
 mod proxies;
+mod raisers;
 mod random_holders;
 mod redirects;
 mod referer;

@@ -7,7 +7,7 @@ use etcd_client::{Txn, TxnOp};
 use crate::harness::backends::installed;
 use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::{
-    Conn, Gate, RULE, Reply, Setup, Stub, ask, fences, is_long_run, program, start_with, wait_until,
+    Conn, Gate, RULE, Reply, Setup, Stub, api, ask, fences, is_long_run, program, start_with, wait_until,
 };
 use crate::harness::locks::{Consul, PASSWORD, Service};
 use crate::harness::redis::{self, Client, Server};
@@ -184,6 +184,8 @@ fn with_all_gates_active_a_holder_is_shut_out_and_confirmed_at_each() {
     etcd.control().delete("locks/docs/a");
     wait_for_mark(&second, holder + 1);
     wait_until("the refusal", || write(&second, holder).status == 412);
+    let raiser = |gate: &Gate| api(gate, "fences?resource=bucket/docs")["fences"][0]["raised_by"].clone();
+    wait_until("the raiser of the mark", || raiser(&first) == "watch");
     write(&second, holder + 1).is(403, "unknown-token");
     write(&first, next).is_ok();
     // No gate uses the resource when this holder goes.
@@ -192,6 +194,7 @@ fn with_all_gates_active_a_holder_is_shut_out_and_confirmed_at_each() {
     etcd.control().delete("locks/docs/b");
     wait_for_mark(&third, next + 1);
     write(&third, next).is(412, "stale-token");
+    wait_until("the raiser of the mark", || raiser(&third) == "watch");
     write(&third, last).is_ok();
     // The only gate that has used this resource goes before its holder.
     let (holder, mut third) = (etcd.control().create("locks/other/a", ""), third);

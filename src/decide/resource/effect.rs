@@ -87,6 +87,10 @@ impl<O> JoinRequest<O> {
         self.offered_by.is_some()
     }
 
+    pub(crate) fn offered_by(&self) -> Option<&O> {
+        self.offered_by.as_ref()
+    }
+
     /// The format of this mark, if the request's token can't be compared with it.
     pub(crate) fn conflict_with(&self, mark: Option<Level>) -> Option<TokenFormat> {
         let is_compared = matches!(self.purpose.claim, Claim::Token(_)) && !self.is_operator;

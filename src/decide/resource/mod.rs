@@ -94,6 +94,11 @@ impl<O> ResourceMachine<O> {
         self.format.unwrap_or(TokenFormat::Integer)
     }
 
+    /// The origin of the highest token, if it came to this gate.
+    pub(crate) fn raised_by(&self) -> Option<&O> {
+        self.raised_by.as_ref()
+    }
+
     pub(crate) fn is_joining(&self) -> bool {
         self.join == JoinState::Pending
     }

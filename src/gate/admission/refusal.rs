@@ -196,12 +196,17 @@ impl Refusal {
     pub fn event<'a>(&'a self, listener: &'a str, client: IpAddr, keeper: &Keeper) -> events::Refusal<'a> {
         let resource = self.resource.as_deref();
         let stale = resource.filter(|_| self.reason == Reason::StaleToken);
+        let last_raise = |resource| {
+            keeper
+                .explain_stale(resource, self.highest.as_deref(), None, false)
+                .0
+        };
         events::Refusal {
             listener,
             resource,
             token: self.token.as_deref(),
             highest: self.highest.as_deref(),
-            last_raise: stale.and_then(|resource| keeper.last_raise(resource)),
+            last_raise: stale.and_then(last_raise),
             detail: &self.detail,
             ..events::Refusal::new(self.reason, client)
         }
@@ -299,7 +304,7 @@ pub(crate) fn report(
     let is_stale = event.reason == Reason::StaleToken && !event.observed;
     let remarks = match event.resource.filter(|_| is_stale) {
         Some(resource) => {
-            let (last_raise, remarks) = keeper.explain_stale(resource, client, write);
+            let (last_raise, remarks) = keeper.explain_stale(resource, event.highest, client, write);
             event.last_raise = last_raise;
             remarks
         }

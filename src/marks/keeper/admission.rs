@@ -216,12 +216,12 @@ impl<'k> Admission<'k, '_> {
     fn arrive(&mut self, waker: &Waker) -> (ArrivalOutcome, SmallVec<[Deferred; 1]>) {
         let keeper = self.keeper;
         let mut locked: SmallVec<[_; 1]> = SmallVec::new();
-        let mut accesses: SmallVec<[Access; 8]> = SmallVec::new();
+        let mut accesses: SmallVec<[_; 8]> = SmallVec::new();
         for wait in &mut self.waits {
-            accesses.push(wait.access);
             wait.fence.door.touch();
             let mut slot = wait.fence.active();
             let ask = &self.asks[wait.index];
+            accesses.push((ask, wait.access));
             active::open(&mut slot, &wait.fence).set_name(ask.name);
             locked.push(LockedWait {
                 slot,
@@ -233,7 +233,14 @@ impl<'k> Admission<'k, '_> {
             });
         }
         let statement = self.statement.as_ref();
-        let origin = |part: usize| keeper.raises.source(statement, self.by, accesses[part]);
+        let origin = |part: usize| {
+            let (ask, access) = accesses[part];
+            let Claim::Token(token) = ask.claim else {
+                unreachable!("the machine asks only for the origin of a token")
+            };
+            let raiser = keeper.raises.raiser(statement, access);
+            keeper.raises.source(token, ask.format, self.by, raiser)
+        };
         let mut parts: SmallVec<[_; 1]> = locked.iter_mut().map(|wait| wait.as_part(keeper)).collect();
         let outcome = resource::arrive(&mut parts, &mut self.request, origin, keeper.clock.now());
         let effects: SmallVec<[_; 1]> = parts.into_iter().map(ArrivalPart::into_effects).collect();

@@ -6,12 +6,12 @@ use std::task::Waker;
 use super::active::{ActiveFence, ResetEnd, WaiterKind};
 use super::raises::{OfferFlag, Source, tell_dropped_reset};
 use super::{Fence, Keeper};
-use crate::base::{Moment, TokenFormat};
+use crate::base::{Moment, Token, TokenFormat};
 use crate::decide::crew::OwnChange;
 use crate::decide::fence::Key;
 use crate::decide::proof::NameId;
 use crate::decide::resource::{Notification, ResourceEffect};
-use crate::marks::ledger::{Audit, Presence};
+use crate::marks::ledger::{Audit, Presence, RaiseRecord, RaisedBy};
 
 /// The effects of one transition, and what they need of the fence's state after its lock is released.
 #[must_use]
@@ -22,6 +22,8 @@ pub(super) struct Deferred {
     format: TokenFormat,
     /// The audit entry of the reset that goes to the ledger, or that has ended.
     audit: Option<Box<Audit>>,
+    /// The origin of the token that goes to the ledger.
+    origin: Option<Source>,
     /// A request at this gate has brought a higher token.
     pub(super) has_raised: bool,
     /// A holder has come to a vacant fence.
@@ -36,6 +38,10 @@ impl Deferred {
         self.name
             .as_ref()
             .expect("a fence gets its name before it joins, or is raised or reset")
+    }
+
+    fn raised_by(&self, token: Token) -> RaisedBy {
+        self.origin.as_ref()?.record_for(token)
     }
 }
 
@@ -55,6 +61,7 @@ impl Keeper {
             effects: Vec::new(),
             wakers: Vec::new(),
             audit: None,
+            origin: None,
             has_raised: false,
             has_occupied: false,
             has_offer: false,
@@ -71,6 +78,7 @@ impl Keeper {
                 }
                 ResourceEffect::ResetDone(_) => {
                     fence.set_only_read(false);
+                    self.raises.forget(fence.key());
                     deferred.audit = active.finish_reset(ResetEnd::Done).map(Box::new);
                 }
                 ResourceEffect::ResetDropped(_) => {
@@ -80,7 +88,10 @@ impl Keeper {
                     self.note_at_fence(fence, active, notification, &mut deferred);
                 }
                 ResourceEffect::Join(request) => deferred.has_offer = request.has_offer(),
-                ResourceEffect::Announce(_) | ResourceEffect::Persist(_) | ResourceEffect::SetTimer(_) => {}
+                ResourceEffect::Announce(_) | ResourceEffect::Persist(Some(OwnChange::Raise(_))) => {
+                    deferred.origin = active.machine.raised_by().cloned();
+                }
+                ResourceEffect::Persist(None) | ResourceEffect::SetTimer(_) => {}
             }
         }
         deferred.effects = effects;
@@ -95,6 +106,17 @@ impl Keeper {
         }
     }
 
+    /// Takes what a shared ledger says about the origin of the highest token. It comes after the machine has taken
+    /// the same answer.
+    pub(super) fn note_raiser(&self, key: Key, active: &ActiveFence, raised_by: Option<&RaiseRecord>) {
+        match raised_by {
+            Some(record) if active.core().highest() == Some(record.token) => self.raises.learn(key, record),
+            // A gate that stores no raiser may have reset the mark, and raised it to the same token again.
+            _ if active.machine.raised_by().is_none() => self.raises.forget(key),
+            _ => {}
+        }
+    }
+
     fn note_at_fence(
         &self,
         fence: &Fence<'_>,
@@ -106,10 +128,12 @@ impl Keeper {
             Notification::Refused => active.refused += 1,
             Notification::RaiseBegun(origin) | Notification::RaisedByJoin { origin, .. } => {
                 fence.set_only_read(origin.raiser.read);
+                self.raises.remember(fence.key(), origin.clone());
                 deferred.has_raised = true;
             }
             Notification::Occupied { origin, .. } => {
                 fence.set_only_read(origin.raiser.read);
+                self.raises.remember(fence.key(), origin.clone());
                 deferred.has_occupied = true;
             }
             Notification::RaisedElsewhere => {
@@ -133,7 +157,7 @@ impl Keeper {
         let key = fence.key();
         // Before the wake-ups, so that the log has a raise before its first request.
         for effect in &deferred.effects {
-            self.report_effect(key, effect, &deferred);
+            self.report_effect(effect, &deferred);
         }
         deferred.wakers.drain(..).for_each(Waker::wake);
         for effect in &deferred.effects {
@@ -145,12 +169,21 @@ impl Keeper {
                     let offer_flag = deferred.offer_flag.take();
                     self.join(key, Arc::clone(deferred.name()), request.clone(), offer_flag);
                 }
-                ResourceEffect::Announce(level) => self.announce(deferred.name(), *level),
+                ResourceEffect::Announce(level) => {
+                    self.announce(deferred.name(), *level, deferred.raised_by(level.token))
+                }
                 ResourceEffect::Persist(own) => {
                     let audit = deferred
                         .audit
                         .take_if(|_| matches!(own, Some(OwnChange::Reset { .. })));
-                    self.persist(key, Arc::clone(deferred.name()), *own, audit.map(|audit| *audit));
+                    let raised_by = own.and_then(|own| deferred.raised_by(own.level().token));
+                    self.persist(
+                        key,
+                        Arc::clone(deferred.name()),
+                        *own,
+                        audit.map(|audit| *audit),
+                        raised_by,
+                    );
                 }
                 ResourceEffect::Leave
                 | ResourceEffect::WakeAll
@@ -164,7 +197,7 @@ impl Keeper {
     }
 
     /// Tells the log, the metrics and the lock services.
-    fn report_effect(&self, key: Key, effect: &ResourceEffect<Source>, deferred: &Deferred) {
+    fn report_effect(&self, effect: &ResourceEffect<Source>, deferred: &Deferred) {
         let raises = &self.raises;
         let notification = match (effect, &deferred.audit) {
             (ResourceEffect::Notify(notification), _) => notification,
@@ -177,20 +210,17 @@ impl Keeper {
             _ => return,
         };
         match notification {
-            Notification::RaiseBegun(origin) => {
-                raises.remember(key, origin.clone());
-                self.issuers.note_raise(deferred.name());
-            }
+            Notification::RaiseBegun(_) => self.issuers.note_raise(deferred.name()),
             Notification::RaiseDone(raise) => raises.tell_done(deferred.name(), deferred.format, raise),
             Notification::RaisedByJoin {
                 level,
                 before,
                 origin,
-            } => raises.tell_raise(key, deferred.name(), *level, *before, origin.clone()),
+            } => raises.tell_raise(deferred.name(), *level, *before, origin),
             Notification::Occupied {
                 mark: Some(mark),
                 origin,
-            } => raises.tell_occupied(key, deferred.name(), *mark, deferred.format, origin),
+            } => raises.tell_occupied(deferred.name(), *mark, deferred.format, origin),
             Notification::Drained(time) => self.metrics.drain_seconds.observe(*time),
             Notification::Occupied { mark: None, .. }
             | Notification::Refused

@@ -17,6 +17,7 @@ use crate::decide::fence::{Claim, Comparison};
 use crate::decide::resource::ResourceEvent;
 use crate::marks::ledger::Presence;
 use crate::observe::events::Actor;
+use crate::observe::statement::Raiser;
 
 /// The lock services of the configuration. No call waits.
 pub trait Issuers: Debug + Send + Sync {
@@ -156,14 +157,15 @@ impl Keeper {
             return active::rest(&mut slot);
         };
         active.set_name(resource);
+        let origin = self.raises.source(mark, format, Actor::Watch, Raiser::default());
+        self.raises.remember(key, origin.clone());
         let event = ResourceEvent::ShutOut {
             token: mark,
             format,
-            origin: Actor::Watch.into(),
+            origin,
         };
         let deferred = self.handle(&fence, active, event);
         drop(slot);
-        self.raises.remember(key, Actor::Watch.into());
         self.carry_out(&fence, deferred);
     }
 }

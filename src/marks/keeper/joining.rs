@@ -13,9 +13,10 @@ use crate::decide::crew::{Level, Want};
 use crate::decide::fence::Key;
 use crate::decide::proof::{Case, CaseRegistry, Finding, NameId};
 use crate::decide::resource::{JoinReply, JoinRequest, LedgerAnswer, OfferOutcome, ResourceEvent};
-use crate::marks::ledger::{CrewReply, Floors, KeeperHandle, Presence, StoreError};
+use crate::marks::ledger::{CrewReply, Floors, KeeperHandle, Presence, RaisedBy, StoreError};
 use crate::observe::events::Actor;
 use crate::observe::paced;
+use crate::observe::statement::Raiser;
 
 /// A join that the ledger has not answered yet.
 struct PendingJoin {
@@ -45,8 +46,10 @@ impl Keeper {
         self.fences.let_deletions_pass();
         match self.ledger.footprint().presence {
             Presence::Shared(crew) => {
+                let offer = join.request.offered_by().zip(purpose.offer);
+                let raised_by = offer.and_then(|(origin, level)| origin.record_for(level.token));
                 let on_reply = move |result: Result<_, _>| keeper.joined(join, result.map(Some));
-                crew.join(name, purpose, Box::new(on_reply));
+                crew.join(name, purpose, raised_by, Box::new(on_reply));
             }
             Presence::Alone(uses) => {
                 let done = move |result: Result<(), _>| keeper.joined(join, result.map(|()| None));
@@ -72,7 +75,7 @@ impl Keeper {
             offer_flag.set();
         }
         let event = ResourceEvent::Joined {
-            answer: self.join_answer(&join, result),
+            answer: self.join_answer(&join, &result),
             may_raise: join.request.has_offer() && self.is_owner() && !self.issuers.must_confirm(&join.name),
             request: join.request,
         };
@@ -81,6 +84,9 @@ impl Keeper {
             .as_deref_mut()
             .expect("a fence that joins keeps its active state");
         let deferred = self.handle(fence, active, event);
+        if let Ok(Some(reply)) = &result {
+            self.note_raiser(join.key, active, reply.raised_by.as_deref());
+        }
         // The offer has begun a raise, so the door is still shut.
         if let Some(offer_flag) = join.offer_flag.filter(|_| deferred.has_raised) {
             offer_flag.set();
@@ -94,13 +100,13 @@ impl Keeper {
     fn join_answer(
         &self,
         join: &PendingJoin,
-        result: Result<Option<CrewReply>, StoreError>,
+        result: &Result<Option<CrewReply>, StoreError>,
     ) -> LedgerAnswer<JoinReply> {
         match result {
             Ok(None) => LedgerAnswer::Done,
-            Ok(Some(reply)) => LedgerAnswer::Shared(self.complete_reply(join, &reply)),
+            Ok(Some(reply)) => LedgerAnswer::Shared(self.complete_reply(join, reply)),
             Err(error) => {
-                log_failure(&join.name, &error);
+                log_failure(&join.name, error);
                 LedgerAnswer::Failed
             }
         }
@@ -205,7 +211,7 @@ impl Drop for MarkFetch<'_, '_> {
 }
 
 impl KeeperHandle for Keeper {
-    fn wanted(self: Arc<Self>, name: &str, want: Want) {
+    fn wanted(self: Arc<Self>, name: &str, want: Want, raised_by: RaisedBy) {
         let Some(fence) = self.fences.get(name) else {
             return;
         };
@@ -213,6 +219,7 @@ impl KeeperHandle for Keeper {
         let active = active::open(&mut slot, &fence);
         active.set_name(name);
         let deferred = self.handle(&fence, active, ResourceEvent::Wanted(want));
+        self.note_raiser(fence.key(), active, raised_by.as_deref());
         active::rest(&mut slot);
         drop(slot);
         self.carry_out(&fence, deferred);
@@ -241,13 +248,11 @@ impl KeeperHandle for Keeper {
     }
 
     fn lifted(&self, name: &str, before: Token, level: Level) {
-        self.raises.tell_raise(
-            self.fences.key(name),
-            name,
-            level,
-            Some(before),
-            Actor::Watch.into(),
-        );
+        let source = self
+            .raises
+            .source(level.token, level.format, Actor::Watch, Raiser::default());
+        self.raises.tell_raise(name, level, Some(before), &source);
+        self.raises.remember(self.fences.key(name), source);
     }
 
     fn forgotten(&self, names: &[Arc<str>]) {

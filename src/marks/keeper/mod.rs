@@ -88,7 +88,7 @@ pub(crate) use self::work::{Busy, Work};
 use crate::base::{Clock, Reason, Token};
 use crate::decide::fence::{Held, Key, TableBuilder};
 use crate::marks::ledger::vacant::Vacant;
-use crate::marks::ledger::{KeeperHandle, Ledger, Presence, StoreError};
+use crate::marks::ledger::{KeeperHandle, Ledger, Presence, RaiseRecords, StoreError};
 use crate::observe::events::LastRaise;
 use crate::observe::statement::{Remarks, Statement};
 use crate::observe::{Decision, Metrics};
@@ -143,7 +143,7 @@ impl Keeper {
             doubts: Doubts::new(Arc::clone(&ledger), Arc::clone(&in_use), begun, hold),
             floor_writer: FloorWriter::new(Arc::clone(&ledger), Arc::clone(&metrics)),
             ownership: Ownership::new(&ledger),
-            raises: RaiseLog::new(Arc::clone(&metrics)),
+            raises: RaiseLog::new(&*ledger, Arc::clone(&metrics)),
             renames: RenameHolds::default(),
             sweeper: Arc::default(),
             token_order: TokenOrder::default(),
@@ -158,6 +158,10 @@ impl Keeper {
             timer: Timer::new(clock),
             unstored: UnstoredRaises::default(),
         });
+        let records = keeper.ledger.footprint().raises;
+        for (name, record) in records.into_iter().flat_map(RaiseRecords::take_loaded) {
+            keeper.raises.learn(keeper.fences.key(&name), &record);
+        }
         if let Presence::Shared(crew) = keeper.ledger.footprint().presence {
             let handle: Arc<dyn KeeperHandle> = keeper.clone();
             crew.attach(Arc::downgrade(&handle));
@@ -267,12 +271,14 @@ impl Keeper {
     pub(crate) fn explain_stale(
         &self,
         resource: &str,
+        highest: Option<&str>,
         client: Option<Arc<Statement>>,
         write: bool,
     ) -> (Option<LastRaise>, Remarks) {
         let key = self.fences.key(resource);
         let is_only_read = || self.fences.at(key).is_some_and(|fence| fence.is_only_read());
-        self.raises.explain_stale(key, is_only_read, client, write)
+        self.raises
+            .explain_stale(key, highest, is_only_read, client, write)
     }
 
     /// How many writes may still take effect though their answer is lost.

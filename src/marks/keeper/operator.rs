@@ -13,7 +13,7 @@ use super::{Ask, Fence, Keeper, Refused, WaitLimit, active};
 use crate::base::{Clock, Token, TokenFormat};
 use crate::decide::fence::{Claim, Step};
 use crate::decide::resource::{CachedMark, ResourceEvent};
-use crate::marks::ledger::{Audit, AuditEntry, Floor, Ledger, Mark, StoreError};
+use crate::marks::ledger::{Audit, AuditEntry, Floor, Ledger, Mark, RaisedBy, StoreError};
 use crate::observe::events::Actor;
 
 /// How many marks a search reads at a time. Raises go on between two batches.
@@ -194,6 +194,14 @@ impl Keeper {
             return Ok(None);
         }
         self.present_view(resource.to_owned(), mark).map(Some)
+    }
+
+    /// Who has raised a resource to its durable `mark`. It blocks the thread while it reads the ledger.
+    pub(crate) fn raised_by(&self, resource: &str, mark: Token) -> Result<RaisedBy, StoreError> {
+        match self.ledger.footprint().raises {
+            Some(records) => Ok(records.read(resource)?.filter(|record| record.token == mark)),
+            None => Ok(self.raises.record_for(self.fences.key(resource), mark)),
+        }
     }
 
     /// Raises a fence as a request with this token does: drains, commits, then returns.

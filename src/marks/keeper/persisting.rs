@@ -9,12 +9,12 @@ use crate::base::clock::wall_ms;
 use crate::decide::crew::{Level, OwnChange};
 use crate::decide::fence::{Key, Persist, Step};
 use crate::decide::resource::{ChangeReply, LedgerAnswer, ResourceEvent};
-use crate::marks::ledger::{Audit, Change, CrewReply, Mark, Presence, StoreError};
+use crate::marks::ledger::{Audit, Change, CrewReply, Mark, Presence, RaisedBy, StoreError};
 
 impl Keeper {
-    pub(super) fn announce(&self, name: &Arc<str>, level: Level) {
+    pub(super) fn announce(&self, name: &Arc<str>, level: Level, raised_by: RaisedBy) {
         if let Presence::Shared(crew) = self.ledger.footprint().presence {
-            crew.announce(Arc::clone(name), level);
+            crew.announce(Arc::clone(name), level, raised_by);
         }
     }
 
@@ -25,22 +25,26 @@ impl Keeper {
         name: Arc<str>,
         own: Option<OwnChange>,
         audit: Option<Audit>,
+        raised_by: RaisedBy,
     ) {
         let keeper = Arc::clone(self);
         self.fences.let_deletions_pass();
         if let Presence::Shared(crew) = self.ledger.footprint().presence {
-            let on_reply = move |reply: Result<CrewReply, _>| {
-                keeper.durable(key, reply.map(answer_of));
-            };
+            let on_reply = move |reply: Result<CrewReply, _>| keeper.durable(key, reply.map(Some));
             self.doubts.share_sessions_of(key);
-            return crew.conclude(name, own, audit, Box::new(on_reply));
+            return crew.conclude(name, own, audit, raised_by, Box::new(on_reply));
         }
         let own = own.expect("only a shared ledger tells of other gates' changes");
-        let done = move |result: Result<(), _>| keeper.durable(key, result.map(|()| LedgerAnswer::Done));
-        self.ledger.submit(change(name, own, audit), Box::new(done));
+        let done = Box::new(move |result: Result<(), _>| keeper.durable(key, result.map(|()| None)));
+        let change = change(name, own, audit);
+        match self.ledger.footprint().raises {
+            Some(records) => records.submit_by(change, raised_by, done),
+            None => self.ledger.submit(change, done),
+        }
     }
 
-    fn durable(self: &Arc<Self>, key: Key, result: Result<LedgerAnswer<ChangeReply>, StoreError>) {
+    /// Only a shared ledger has a reply.
+    fn durable(self: &Arc<Self>, key: Key, result: Result<Option<CrewReply>, StoreError>) {
         let fence = &self.fences.at(key).expect("a shut fence stays in the table");
         let mut slot = fence.active();
         let active = slot
@@ -53,8 +57,10 @@ impl Keeper {
         let is_new_to_sweeper = core.mark().is_none() || is_reset;
         let was_away = fence.door.is_away();
         let was_unstored = std::mem::replace(&mut active.unstored, result.is_err());
-        let answer = *result.as_ref().unwrap_or(&LedgerAnswer::Failed);
-        let deferred = self.handle(fence, active, ResourceEvent::Durable(answer));
+        let deferred = self.handle(fence, active, ResourceEvent::Durable(answer_of(&result)));
+        if let Ok(Some(reply)) = &result {
+            self.note_raiser(key, active, reply.raised_by.as_deref());
+        }
         active::rest(&mut slot);
         drop(slot);
         if result.is_ok() && was_away {
@@ -68,11 +74,15 @@ impl Keeper {
     }
 }
 
-fn answer_of(reply: CrewReply) -> LedgerAnswer<ChangeReply> {
-    LedgerAnswer::Shared(ChangeReply {
-        standing: reply.standing,
-        has_dropped_reset: reply.has_dropped_reset,
-    })
+fn answer_of(result: &Result<Option<CrewReply>, StoreError>) -> LedgerAnswer<ChangeReply> {
+    match result {
+        Ok(None) => LedgerAnswer::Done,
+        Ok(Some(reply)) => LedgerAnswer::Shared(ChangeReply {
+            standing: reply.standing,
+            has_dropped_reset: reply.has_dropped_reset,
+        }),
+        Err(_) => LedgerAnswer::Failed,
+    }
 }
 
 /// A change for the ledger of a single gate.

@@ -163,6 +163,7 @@ impl Ledger for FileLedger {
         Footprint {
             sessions: Some(self),
             presence: Presence::Alone(self),
+            raises: None,
         }
     }
 

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use super::{Audit, Done, Floors, StoreError};
+use super::{Audit, Done, Floors, RaiseRecords, RaisedBy, StoreError};
 use crate::base::{Moment, Token};
 use crate::decide::crew::{Level, OwnChange, Purpose, Standing, Want};
 use crate::decide::proof::{Case, CaseRegistry, Finding, Leftovers, NameId, Reach, Session, Settled};
@@ -16,6 +16,7 @@ use crate::decide::rules::Forgetting;
 pub struct Footprint<'l> {
     pub(crate) sessions: Option<&'l dyn Sessions>,
     pub(crate) presence: Presence<'l>,
+    pub(crate) raises: Option<&'l dyn RaiseRecords>,
 }
 
 impl Debug for Footprint<'_> {
@@ -80,7 +81,7 @@ pub(crate) trait Uses: Send + Sync {
 }
 
 /// A shared ledger's answer.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct CrewReply {
     pub(crate) standing: Standing,
     /// The standing is no older than this.
@@ -93,6 +94,8 @@ pub(crate) struct CrewReply {
     pub(crate) before: Option<Token>,
     /// See [`crate::decide::crew::Seat::has_dropped_reset`].
     pub(crate) has_dropped_reset: bool,
+    /// The origin of the standing's want, or of its mark if there is no want.
+    pub(crate) raised_by: RaisedBy,
 }
 
 /// The callback for [`CrewReply`].
@@ -102,19 +105,26 @@ pub(crate) type OnReply = Box<dyn FnOnce(Result<CrewReply, StoreError>) + Send>;
 pub(crate) type Lift = Box<dyn Fn(Level) -> Option<Level> + Send>;
 
 /// A store that several active gates share; see [`crate::decide::crew::Seat`]. No call blocks on I/O, and calls take effect
-/// in their order.
+/// in their order. `raised_by` is the origin of the token that a call brings.
 pub(crate) trait Crew: Send + Sync {
     /// Comes before all other calls.
     fn attach(&self, keeper: Weak<dyn KeeperHandle>);
 
-    fn join(&self, name: Arc<str>, purpose: Purpose, on_reply: OnReply);
+    fn join(&self, name: Arc<str>, purpose: Purpose, raised_by: RaisedBy, on_reply: OnReply);
 
     fn leave(&self, id: NameId);
 
-    fn announce(&self, name: Arc<str>, level: Level);
+    fn announce(&self, name: Arc<str>, level: Level, raised_by: RaisedBy);
 
     /// `audit` belongs to a reset. The answer can take as long as other gates need.
-    fn conclude(&self, name: Arc<str>, own: Option<OwnChange>, audit: Option<Audit>, on_reply: OnReply);
+    fn conclude(
+        &self,
+        name: Arc<str>,
+        own: Option<OwnChange>,
+        audit: Option<Audit>,
+        raised_by: RaisedBy,
+        on_reply: OnReply,
+    );
 
     /// Raises a resource that has a mark, without joining it. It tries until it succeeds.
     fn lift(&self, name: Arc<str>, lift: Lift);
@@ -142,7 +152,7 @@ pub(crate) trait Crew: Send + Sync {
 /// The keeper, as a [`Crew`] calls it.
 pub(crate) trait KeeperHandle: Send + Sync {
     /// Another gate wants to change the mark.
-    fn wanted(self: Arc<Self>, name: &str, want: Want);
+    fn wanted(self: Arc<Self>, name: &str, want: Want, raised_by: RaisedBy);
 
     /// Leaves the resources whose brief use is over, and gives the age of the youngest one that goes on.
     fn leave_early(&self) -> Option<Duration>;

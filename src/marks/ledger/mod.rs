@@ -19,6 +19,7 @@ mod gathering;
 mod id;
 pub mod memory;
 mod memos;
+mod raisers;
 pub mod vacant;
 
 use std::collections::BTreeMap;
@@ -35,6 +36,7 @@ pub use self::footprint::Footprint;
 pub(crate) use self::footprint::{Crew, CrewReply, KeeperHandle, Lift, OnReply, Presence, Sessions, Uses};
 pub(crate) use self::id::{FoundId, MarksId, WrongMarks};
 pub(crate) use self::memos::{Memo, MemoEntries, MemoError, Memos};
+pub(crate) use self::raisers::{LATEST_RAISES, RaiseRecord, RaiseRecords, RaisedBy};
 use crate::base::{Token, TokenFormat};
 /// How the run before this one has ended, as its marker in the store says.
 pub use crate::decide::owner::Marker as Found;

@@ -180,7 +180,7 @@ async fn look(
 
 /// Whether an operator has raised the mark, or a reader that may hold another lock.
 fn has_other_cause(keeper: &Keeper, resource: &str) -> bool {
-    let (raise, remarks) = keeper.explain_stale(resource, None, true);
+    let (raise, remarks) = keeper.explain_stale(resource, None, None, true);
     remarks.by_read || raise.is_some_and(|raise| raise.by == Actor::Operator)
 }
 

@@ -15,7 +15,7 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::crew::Want;
 use crate::marks::keeper::{FenceView, Keeper, Page};
 use crate::marks::ledger::etcd::PendingChange;
-use crate::marks::ledger::{AuditEntry, StoreError};
+use crate::marks::ledger::{AuditEntry, RaiseRecord, StoreError};
 
 /// One fence. Tokens are strings, because many programs round JSON numbers above 2^53.
 #[derive(Serialize, Debug)]
@@ -34,6 +34,36 @@ pub(super) struct Fence {
     /// What the change of the mark waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<String>,
+    /// Only the answer about a single resource has it.
+    #[serde(flatten)]
+    raiser: Option<MarkRaiser>,
+}
+
+/// Who has raised the durable mark. The members have the same names as in a refusal.
+#[derive(Serialize, Debug)]
+struct MarkRaiser {
+    raised_by: String,
+    #[serde(rename = "raiser_gate", skip_serializing_if = "Option::is_none")]
+    gate: Option<String>,
+    #[serde(rename = "raiser_login", skip_serializing_if = "Option::is_none")]
+    login: Option<Box<str>>,
+    #[serde(rename = "raiser_says", skip_serializing_if = "Option::is_none")]
+    says: Option<Box<str>>,
+    #[serde(rename = "raiser_says_lock", skip_serializing_if = "Option::is_none")]
+    says_lock: Option<Box<str>>,
+}
+
+impl MarkRaiser {
+    fn of(record: &RaiseRecord) -> MarkRaiser {
+        let statement = record.statement.as_deref();
+        MarkRaiser {
+            raised_by: record.raise.by.to_string(),
+            gate: record.gate.as_deref().map(str::to_owned),
+            login: statement.and_then(|statement| statement.login.clone()),
+            says: statement.and_then(|statement| statement.holder.clone()),
+            says_lock: statement.and_then(|statement| statement.lock.clone()),
+        }
+    }
 }
 
 impl Fence {
@@ -102,6 +132,7 @@ impl From<FenceView> for Fence {
             refused: view.refused,
             resource: view.resource,
             waits_for: None,
+            raiser: None,
         }
     }
 }
@@ -132,6 +163,19 @@ impl Fences {
             fences: page.fences.into_iter().map(fence).collect(),
             next: page.next,
         })
+    }
+
+    /// The fence of one resource, with the raiser of its mark.
+    fn single(admin: &Admin, keeper: &Keeper, resource: &str) -> Result<Fences, StoreError> {
+        let mut pending = pending(admin, resource, 1);
+        pending.retain(|name, _| name == resource);
+        let view = keeper.show(resource)?;
+        let mark = view.as_ref().and_then(|view| view.mark);
+        let mut page = Fences::explained(view.into_iter().collect(), keeper, pending);
+        if let Some((fence, mark)) = page.fences.first_mut().zip(mark) {
+            fence.raiser = keeper.raised_by(resource, mark)?.as_deref().map(MarkRaiser::of);
+        }
+        Ok(page)
     }
 
     /// The fences of this gate and those of the `pending` changes, each with what it waits for.
@@ -184,9 +228,7 @@ pub(super) async fn list(
                 keeper.list(&prefix, query.after.as_deref(), limit)
             });
         };
-        let (mut pending, view) = (pending(&admin, &resource, 1), keeper.show(&resource)?);
-        pending.retain(|name, _| *name == resource);
-        Ok(Fences::explained(view.into_iter().collect(), keeper, pending))
+        Fences::single(&admin, keeper, &resource)
     })
     .await?;
     Ok(Json(fences))

@@ -11,6 +11,7 @@ pub(super) fn remarked(remarks: &Remarks, is_refusal: bool) -> impl Iterator<Ite
     let members = [
         (by_read, json!(remarks.by_read.then_some(true))),
         ("advice", json!(advice)),
+        ("raiser_gate", json!(remarks.raiser_gate.as_deref())),
         ("client_login", json!(remarks.client_login())),
         ("raiser_login", json!(remarks.raiser_login())),
         ("client_says", json!(remarks.client_says())),

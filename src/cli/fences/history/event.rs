@@ -157,7 +157,8 @@ const SUMMED_UP: &str =
 /// The text, and then the fields that have no column of their own.
 fn with_details(text: &str, line: &Line) -> String {
     let names = "before from drained_ms reason times seconds highest method path command role keys lines \
-        by_read raised_by_read client_login raiser_login client_says client_says_lock raiser_says raiser_says_lock";
+        by_read raised_by_read raiser_gate client_login raiser_login \
+        client_says client_says_lock raiser_says raiser_says_lock";
     let is_plain = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '=');
     let mut text = text.to_owned();
     for name in names.split(' ') {

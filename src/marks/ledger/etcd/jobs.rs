@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::cluster::Cluster;
 use super::pages::{ReadError, audit_trail, scan};
-use super::values;
-use crate::marks::ledger::{AuditEntry, Change, Done, FloorChange, NamedMarks, StoreError, tell};
+use super::{raisers, values};
+use crate::marks::ledger::{AuditEntry, Change, Done, FloorChange, NamedMarks, RaisedBy, StoreError, tell};
 
 /// A request to the agent's thread. The keeper bounds how many raises wait at once, and so the length of the
 /// queue.
@@ -21,6 +21,7 @@ pub(super) enum Job {
         reply: SyncSender<Result<NamedMarks, StoreError>>,
     },
     AuditTrail(usize, SyncSender<Result<Vec<AuditEntry>, StoreError>>),
+    Raiser(String, SyncSender<Result<RaisedBy, StoreError>>),
     Settle(Duration, SyncSender<Result<(), StoreError>>),
     Close(bool, SyncSender<Result<(), StoreError>>),
 }
@@ -56,13 +57,18 @@ impl Drop for Caller {
 /// A change with its caller.
 pub(super) struct Pending {
     pub(super) change: Change,
+    pub(super) raised_by: RaisedBy,
     caller: Caller,
 }
 
 impl Pending {
-    pub(super) fn new(change: Change, done: Done) -> Pending {
+    pub(super) fn new(change: Change, raised_by: RaisedBy, done: Done) -> Pending {
         let caller = Caller::new(done);
-        Pending { change, caller }
+        Pending {
+            change,
+            raised_by,
+            caller,
+        }
     }
 
     /// The value that this change adds to the audit trail, if any.
@@ -93,6 +99,9 @@ pub(super) fn read_aside(cluster: &Arc<Cluster>, job: Job) -> Option<Job> {
         Job::AuditTrail(limit, reply) => tokio::task::spawn_local(async move {
             let found = audit_trail(&cluster, limit, 0).await;
             let _gone = reply.send(found.map_err(|unread| unread.told()));
+        }),
+        Job::Raiser(name, reply) => tokio::task::spawn_local(async move {
+            let _gone = reply.send(raisers::fetch(&cluster, &name).await);
         }),
         Job::Change(_) | Job::Floors(..) | Job::Settle(..) | Job::Close(..) => return Some(job),
     };

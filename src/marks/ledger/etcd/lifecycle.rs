@@ -129,7 +129,7 @@ impl Lifecycle {
             // needed.
             if !self.could_read.replace(true)
                 && let Ok(Err(error)) =
-                    timeout(TRIAL_MAX, all_marks(&self.cluster, seen.origin.revision)).await
+                    timeout(TRIAL_MAX, all_marks(&self.cluster, seen.origin.revision, |_| ())).await
             {
                 return self.fatal(error);
             }
@@ -214,6 +214,8 @@ impl Lifecycle {
                 floors,
                 jobs,
                 recorder: Recorder::All(link),
+                instance: self.cluster.settings.instance.as_str().into(),
+                loaded_raises: Mutex::default(),
             },
             Vec::new(),
             Found::default(),
@@ -349,6 +351,8 @@ impl Lifecycle {
                     floors: writer.floors(),
                     jobs,
                     recorder: Recorder::One(sessions),
+                    instance: self.cluster.settings.instance.as_str().into(),
+                    loaded_raises: Mutex::new(writer.take_raisers()),
                 };
                 self.announce(ledger, marks, found, won.answered_at);
                 announced.set(true);

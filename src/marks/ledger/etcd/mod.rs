@@ -23,6 +23,8 @@ mod memos;
 mod one;
 mod pages;
 mod probe;
+mod raiser_value;
+mod raisers;
 mod route;
 mod settings;
 mod space;
@@ -63,7 +65,7 @@ pub use self::values::NAME_BYTES_MAX;
 pub(crate) use self::values::{FORMAT, FORMAT_ALL, FORMAT_FLOORS};
 use super::{
     AuditEntry, Change, Done, FloorChange, Floors, Footprint, Found, Ledger, MarksId, Memos, NamedMarks,
-    Presence, Sessions, StoreError,
+    Presence, RaiseRecord, RaiseRecords, RaisedBy, Sessions, StoreError,
 };
 use crate::net::task;
 
@@ -367,6 +369,10 @@ pub struct EtcdLedger {
     floors: Floors,
     jobs: UnboundedSender<Job>,
     recorder: Recorder,
+    /// This gate's name.
+    instance: Arc<str>,
+    /// See [`RaiseRecords::take_loaded`].
+    loaded_raises: Mutex<Vec<(String, Arc<RaiseRecord>)>>,
 }
 
 /// What keeps the ledger's [`Footprint`], by `store.active`.
@@ -404,10 +410,28 @@ impl EtcdLedger {
     }
 }
 
+impl RaiseRecords for EtcdLedger {
+    fn gate(&self) -> Arc<str> {
+        Arc::clone(&self.instance)
+    }
+
+    fn submit_by(&self, change: Change, raised_by: RaisedBy, done: Done) {
+        // If the thread has ended, the change is dropped here, which answers it.
+        let _refused = self.jobs.send(Job::Change(Pending::new(change, raised_by, done)));
+    }
+
+    fn read(&self, name: &str) -> Result<RaisedBy, StoreError> {
+        self.ask(|reply| Job::Raiser(name.to_owned(), reply))
+    }
+
+    fn take_loaded(&self) -> Vec<(String, Arc<RaiseRecord>)> {
+        std::mem::take(&mut self.loaded_raises.lock())
+    }
+}
+
 impl Ledger for EtcdLedger {
     fn submit(&self, change: Change, done: Done) {
-        // If the thread has ended, the change is dropped here, which answers it.
-        let _refused = self.jobs.send(Job::Change(Pending::new(change, done)));
+        self.submit_by(change, None, done);
     }
 
     fn floors(&self) -> Floors {
@@ -440,8 +464,11 @@ impl Ledger for EtcdLedger {
             Recorder::One(sessions) => (sessions, Presence::Unrecorded),
             Recorder::All(crew) => (crew, Presence::Shared(crew)),
         };
-        let sessions = Some(sessions);
-        Footprint { sessions, presence }
+        Footprint {
+            sessions: Some(sessions),
+            presence,
+            raises: Some(self),
+        }
     }
 
     fn is_leased(&self) -> bool {

@@ -200,11 +200,15 @@ fn stored(keys: &Keys, kv: &KeyValue) -> Result<Stored, OpenError> {
     })
 }
 
-/// Reads all marks at the revision `at_least` or later. Tries again until this succeeds.
+/// Reads all marks at the revision `at_least` or later. Tries again until this succeeds. `see` gets the key of each.
 ///
 /// If etcd compacts that revision away meanwhile, the rest is read at a later one. That is safe, because only
 /// the owner writes marks, so they are the same at both revisions.
-pub(super) async fn all_marks(cluster: &Cluster, at_least: i64) -> Result<Vec<Stored>, OpenError> {
+pub(super) async fn all_marks(
+    cluster: &Cluster,
+    at_least: i64,
+    mut see: impl FnMut(&KeyValue),
+) -> Result<Vec<Stored>, OpenError> {
     let start = cluster.keys.mark("").into_bytes();
     let end = after_all_that_start_with(&start);
     let mut pages = Pages::new(cluster, (start, end), usize::MAX, at_least);
@@ -216,6 +220,7 @@ pub(super) async fn all_marks(cluster: &Cluster, at_least: i64) -> Result<Vec<St
                 for part in page.chunks(1000) {
                     for kv in part {
                         marks.push(stored(&cluster.keys, kv)?);
+                        see(kv);
                     }
                     // This thread also renews the lease.
                     tokio::task::yield_now().await;

@@ -8,12 +8,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::OpenError;
+use super::raiser_value::RaiserValue;
 use crate::base::{Token, TokenFormat};
 use crate::decide::owner::Marker;
 use crate::decide::proof::{Session, SessionRecord};
 use crate::decide::rules::NamePattern;
 use crate::locks::random_id;
-use crate::marks::ledger::{Audit, AuditEntry, Floor, Floors, Mark, ms_up};
+use crate::marks::ledger::{Audit, AuditEntry, Floor, Floors, Mark, RaiseRecord, ms_up};
 
 /// The format of the values: the oldest version of the format whose readers understand all of it. A new field
 /// that older readers may ignore keeps the number, so that an older and a newer instance can hand over to
@@ -227,6 +228,9 @@ struct MarkValue {
     token: String,
     token_format: String,
     raised_at_ms: u64,
+    /// It is read apart, so that it can never make the mark unreadable.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    raiser: Option<RaiserValue>,
 }
 
 /// The value of `floors`.
@@ -263,12 +267,13 @@ struct AuditValue {
     by: String,
 }
 
-pub fn write_mark(mark: &Mark) -> Vec<u8> {
+pub(super) fn write_mark(mark: &Mark, raised_by: Option<&RaiseRecord>) -> Vec<u8> {
     json(&MarkValue {
         format: FORMAT,
         token: mark.format.show(mark.token).to_string(),
         token_format: mark.format.as_str().to_owned(),
         raised_at_ms: mark.raised_at_ms,
+        raiser: raised_by.map(RaiserValue::of),
     })
 }
 
@@ -469,7 +474,7 @@ mod tests {
 
     #[test]
     fn values_are_read_back() {
-        assert_eq!(read_mark(&write_mark(&mark())), Ok(mark()));
+        assert_eq!(read_mark(&write_mark(&mark(), None)), Ok(mark()));
         let audit = Audit {
             from: "9.9".into(),
             reason: "größer \" \n".into(),

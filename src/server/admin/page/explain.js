@@ -3,7 +3,9 @@
 import { advice, wentBack } from "./advice.js";
 import { post } from "./api.js";
 import { el, fill } from "./dom.js";
-import { actor, ago, code, counted, facts, fenceLink, field, form, hint, notice, openDialog, says, time } from "./parts.js";
+import {
+  actor, ago, code, counted, facts, fenceLink, field, form, hint, notice, openDialog, raiserDetails, says, time,
+} from "./parts.js";
 import { isKnown, question, requestText } from "./request.js";
 
 const LOGIN_EXAMPLE = "database=shop user=app";
@@ -19,7 +21,7 @@ export function explainRefusal(refusal, listener) {
       refusal.reason === "stale-token" && refusal.status && " The gate stopped the request, so it changed no data."),
     facts([
       ["Client", [code(refusal.client), says(refusal.client_says, refusal.client_says_lock, refusal.client_login)]],
-      ["Overtaken by", refusal.raised_by && [actor(refusal.raised_by), says(refusal.raiser_says, refusal.raiser_says_lock, refusal.raiser_login)]],
+      ["Overtaken by", refusal.raised_by && [actor(refusal.raised_by), raiserDetails(refusal)]],
       ["Request", requestText(refusal) && code(requestText(refusal))],
       ["Resource", refusal.resource && [fenceLink(refusal.resource), " (opens its time line)"]],
       ["Reason", [code(refusal.reason), refusal.status && `, status ${refusal.status}`]],

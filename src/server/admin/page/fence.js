@@ -4,7 +4,8 @@ import { get } from "./api.js";
 import { el } from "./dom.js";
 import { lowerMark, raiseMark } from "./mark.js";
 import {
-  actor, ago, badge, button, code, duration, empty, notice, number, row, says, section, small, strong, tiles, time,
+  actor, ago, badge, button, code, duration, empty, notice, number, raiserDetails, row, says, section, small, strong,
+  tiles, time,
 } from "./parts.js";
 import { loadRefusals } from "./refusals.js";
 
@@ -48,6 +49,9 @@ function state(fence) {
       ["Waiting", [number(fence.waiting), small("requests of a new holder")]],
       ["Refused", [number(fence.refused), small("requests")]],
     ]),
+    fence.raised_by &&
+      notice("plain", "The mark ", code(fence.mark), " was raised by ", actor(fence.raised_by), " at ",
+        time(fence.raised_at), ". ", raiserDetails(fence)),
     fence.highest &&
       row(button("Raise the mark…", () => raiseMark(fence)), button("Lower the mark…", () => lowerMark(fence))),
   ];
@@ -75,6 +79,7 @@ function change({ type, by, token, reason, by_read }) {
 }
 
 function noTimeline(fence) {
+  if (fence?.raised_by) return empty(code("fencegate fences history"), " finds earlier hand-overs in the gates' logs.");
   return empty(fence?.raised_at && ["The mark last changed at ", time(fence.raised_at), ". "],
     "This gate remembers no hand-over here. ", code("fencegate fences history"), " finds them in the log.");
 }

@@ -41,6 +41,11 @@ export function says(holder, lock, login) {
   return [login && el("small", { class: "says" }, "login: ", code(login)), said];
 }
 
+/** What is known of the origin of a raise besides its address, for a fence or a refusal. */
+export function raiserDetails({ raiser_gate, raiser_says, raiser_says_lock, raiser_login }) {
+  return [says(raiser_says, raiser_says_lock, raiser_login), raiser_gate && small("at the gate ", code(raiser_gate))];
+}
+
 /** Each column is [title, function from an item to its cell, optional class]. */
 export function table(label, items, keyOf, columns) {
   const head = columns.map(([title, , kind]) => el("th", { scope: "col", class: kind }, title));

@@ -4,8 +4,8 @@ import { get } from "./api.js";
 import { el, find } from "./dom.js";
 import { explainRefusal } from "./explain.js";
 import {
-  actor, ageMs, ago, badge, button, code, counted, empty, fenceLink, hint, link, number, openDialog, row, says,
-  searchForm, small, table, time, toast,
+  actor, ageMs, ago, badge, button, code, counted, empty, fenceLink, hint, link, number, openDialog, raiserDetails,
+  row, says, searchForm, small, table, time, toast,
 } from "./parts.js";
 import { curl, explainCommand, hasCurl, isKnown, listenerOf, requestText } from "./request.js";
 
@@ -71,7 +71,7 @@ function client(one) {
 function raiser(one) {
   return one.raised_by && [
     actor(one.raised_by), " ", one.raised_by_read && badge("warn", "by a read"),
-    says(one.raiser_says, one.raiser_says_lock, one.raiser_login), small("at ", time(one.raised_at)),
+    raiserDetails(one), small("at ", time(one.raised_at)),
   ];
 }
 

@@ -2,12 +2,15 @@
 
 use etcd_client::{Compare, CompareOp, GetOptions, KeyValue, Txn, TxnOp, TxnOpResponse};
 
+use super::raisers::Raisers;
 use super::values::{LOST, none_newer, order, read_level, read_want, revision_is, write_level, write_want};
-use crate::decide::crew::{Act, GateId, Level, Test, View};
+use crate::decide::crew::{Act, GateId, Level, Test, View, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::NameId;
+use crate::marks::ledger::RaisedBy;
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::cluster::ranges_read;
+use crate::marks::ledger::etcd::raisers::read_raiser;
 use crate::marks::ledger::etcd::values::{Keys, after_all_that_start_with};
 
 /// One resource, as one gate writes it.
@@ -22,6 +25,17 @@ pub(super) struct Subject<'s> {
     pub lost_at: i64,
     /// The number and the value of the entry for [`Act::Audit`].
     pub audit: Option<(u64, Vec<u8>)>,
+    pub raisers: Raisers,
+}
+
+/// What etcd has answered for one resource.
+#[derive(Default)]
+pub(super) struct Seen {
+    pub view: View,
+    /// The mark that an offer has raised.
+    pub before: Option<Level>,
+    /// The origin of the view's want, or of its mark if there is no want.
+    pub raised_by: RaisedBy,
 }
 
 impl<'s> Subject<'s> {
@@ -36,6 +50,7 @@ impl<'s> Subject<'s> {
             floors: Revision(0),
             lost_at: 0,
             audit: None,
+            raisers: Raisers::default(),
         }
     }
 
@@ -77,14 +92,13 @@ impl<'s> Subject<'s> {
         operations
     }
 
-    /// Reads the answer to [`Subject::operation`] in the transaction of this revision: the mark that an offer has
-    /// raised, and the view.
+    /// Reads the answer to [`Subject::operation`] in the transaction of this revision.
     pub(super) fn read(
         &self,
         mut acts: &[Act],
         mut answer: Option<TxnOpResponse>,
         revision: Revision,
-    ) -> Result<(Option<Level>, View), OpenError> {
+    ) -> Result<Seen, OpenError> {
         let strange = || OpenError::Failed("etcd's answer doesn't fit the request".to_owned());
         let reads: Vec<Vec<KeyValue>> = loop {
             let Some(TxnOpResponse::Txn(taken)) = answer else {
@@ -108,7 +122,11 @@ impl<'s> Subject<'s> {
                 is_user: acts.contains(&Act::Use),
                 ..View::default()
             };
-            return Ok((reads.iter().flatten().next().map(read_level).transpose()?, view));
+            return Ok(Seen {
+                view,
+                before: reads.iter().flatten().next().map(read_level).transpose()?,
+                raised_by: self.raisers.of(level, acts).cloned(),
+            });
         }
         let [mark, want, uses] = reads.try_into().map_err(|_| strange())?;
         let at = |kv: &KeyValue| Revision(kv.mod_revision());
@@ -125,7 +143,12 @@ impl<'s> Subject<'s> {
                 (_, gate) => view.others.push(gate),
             }
         }
-        Ok((None, view))
+        let highest = want.first().or(mark.first());
+        Ok(Seen {
+            view,
+            before: None,
+            raised_by: highest.and_then(|kv| read_raiser(kv.value())),
+        })
     }
 
     fn when(&self, tests: &[Test], then: &[Act]) -> Vec<Compare> {
@@ -141,10 +164,12 @@ impl<'s> Subject<'s> {
     }
 
     fn acts(&self, acts: &[Act]) -> Vec<TxnOp> {
-        acts.iter().map(|act| self.act(act)).collect()
+        acts.iter().map(|act| self.act(act, acts)).collect()
     }
 
-    fn act(&self, act: &Act) -> TxnOp {
+    /// One of `acts`.
+    fn act(&self, act: &Act, acts: &[Act]) -> TxnOp {
+        let raiser = |level| self.raisers.of(level, acts).map(|record| &**record);
         let (keys, audit) = (self.keys, || self.audit.clone().expect("a reset has its entry"));
         match act {
             Act::If(tests, then, otherwise) => {
@@ -159,9 +184,15 @@ impl<'s> Subject<'s> {
             Act::Use => TxnOp::put(keys.used_by(self.id, self.me), "", None),
             Act::Unuse => TxnOp::delete(keys.used_by(self.id, self.me), None),
             Act::Clear(gate) => TxnOp::delete(keys.used_by(self.id, *gate), None),
-            Act::Mark(level) => TxnOp::put(keys.mark(self.name), write_level(*level), None),
+            Act::Mark(level) => TxnOp::put(keys.mark(self.name), write_level(*level, raiser(*level)), None),
             Act::Audit => TxnOp::put(keys.audit(audit().0), audit().1, None),
-            Act::Want(want) => TxnOp::put(keys.want(self.id), write_want(self.name, *want), None),
+            Act::Want(want) => {
+                let raised_by = match *want {
+                    Want::Raise(level) => raiser(level),
+                    Want::Reset(..) => None,
+                };
+                TxnOp::put(keys.want(self.id), write_want(self.name, *want, raised_by), None)
+            }
             Act::Unwant => TxnOp::delete(keys.want(self.id), None),
         }
     }

@@ -4,13 +4,15 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use etcd_client::{Txn, TxnOp, TxnOpResponse};
+use etcd_client::{KeyValue, Txn, TxnOp, TxnOpResponse};
 
+use super::acts::Seen;
 use super::values::{nested, read_want};
-use crate::decide::crew::{GateId, Want};
+use crate::decide::crew::{GateId, View};
 use crate::decide::owner::Revision;
 use crate::decide::proof::NameId;
 use crate::marks::ledger::etcd::cluster::keys_read;
+use crate::marks::ledger::etcd::raisers::read_raiser;
 use crate::marks::ledger::etcd::values::Keys;
 
 #[derive(Default)]
@@ -69,14 +71,26 @@ pub(super) fn operation(keys: &Keys, me: GateId, ids: &[NameId]) -> Option<TxnOp
 }
 
 /// The wants in the answer to [`operation`]. One that can't be read is left to its own gate.
-pub(super) fn wants(answer: Option<TxnOpResponse>) -> Vec<Option<(Want, Revision)>> {
+pub(super) fn wants(answer: Option<TxnOpResponse>) -> Vec<Seen> {
     let Some(TxnOpResponse::Txn(all)) = answer else {
         return Vec::new();
     };
     nested(&all)
         .flat_map(|group| keys_read(&group))
-        .map(|kv| kv.and_then(|kv| Some((read_want(&kv).ok()?.0, Revision(kv.mod_revision())))))
+        .map(|kv| kv.as_ref().and_then(seen_want).unwrap_or_default())
         .collect()
+}
+
+fn seen_want(kv: &KeyValue) -> Option<Seen> {
+    let view = View {
+        want: Some((read_want(kv).ok()?.0, Revision(kv.mod_revision()))),
+        ..View::default()
+    };
+    Some(Seen {
+        view,
+        before: None,
+        raised_by: read_raiser(kv.value()),
+    })
 }
 
 /// etcd limits the operations on the longest way into a transaction, so groups make room for more.

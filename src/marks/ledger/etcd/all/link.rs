@@ -15,7 +15,7 @@ use crate::decide::proof::{NameId, Reach, Session};
 use crate::decide::rules::Forgetting;
 use crate::marks::ledger::etcd::jobs::Caller;
 use crate::marks::ledger::etcd::tenure::Tenure;
-use crate::marks::ledger::{Audit, Crew, Done, KeeperHandle, Lift, OnReply, Sessions, StoreError};
+use crate::marks::ledger::{Audit, Crew, Done, KeeperHandle, Lift, OnReply, RaisedBy, Sessions, StoreError};
 
 /// One gate of the crew, for people.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -137,10 +137,10 @@ impl CrewState {
 /// A request to the writer.
 pub(super) enum Order {
     Attach(Weak<dyn KeeperHandle>),
-    Join(Arc<str>, Purpose, JoinWaiter),
+    Join(Arc<str>, Purpose, RaisedBy, JoinWaiter),
     Leave(NameId),
-    Announce(Arc<str>, Level),
-    Conclude(Arc<str>, Option<OwnChange>, Option<Audit>, JoinWaiter),
+    Announce(Arc<str>, Level, RaisedBy),
+    Conclude(Arc<str>, Option<OwnChange>, Option<Audit>, RaisedBy, JoinWaiter),
     Lift(Arc<str>, Lift),
     Reconsider,
     Forget(Arc<Forgetting>),
@@ -203,21 +203,34 @@ impl Crew for Link {
         self.send(Order::Attach(keeper));
     }
 
-    fn join(&self, name: Arc<str>, purpose: Purpose, on_reply: OnReply) {
+    fn join(&self, name: Arc<str>, purpose: Purpose, raised_by: RaisedBy, on_reply: OnReply) {
         self.has_joined.store(true, Ordering::SeqCst);
-        self.send(Order::Join(name, purpose, JoinWaiter(Some(on_reply))));
+        self.send(Order::Join(name, purpose, raised_by, JoinWaiter(Some(on_reply))));
     }
 
     fn leave(&self, id: NameId) {
         self.send(Order::Leave(id));
     }
 
-    fn announce(&self, name: Arc<str>, level: Level) {
-        self.send(Order::Announce(name, level));
+    fn announce(&self, name: Arc<str>, level: Level, raised_by: RaisedBy) {
+        self.send(Order::Announce(name, level, raised_by));
     }
 
-    fn conclude(&self, name: Arc<str>, own: Option<OwnChange>, audit: Option<Audit>, on_reply: OnReply) {
-        self.send(Order::Conclude(name, own, audit, JoinWaiter(Some(on_reply))));
+    fn conclude(
+        &self,
+        name: Arc<str>,
+        own: Option<OwnChange>,
+        audit: Option<Audit>,
+        raised_by: RaisedBy,
+        on_reply: OnReply,
+    ) {
+        self.send(Order::Conclude(
+            name,
+            own,
+            audit,
+            raised_by,
+            JoinWaiter(Some(on_reply)),
+        ));
     }
 
     fn lift(&self, name: Arc<str>, lift: Lift) {

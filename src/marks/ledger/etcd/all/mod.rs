@@ -20,6 +20,7 @@ mod news;
 mod outside;
 mod pace;
 mod pending;
+mod raisers;
 mod record;
 mod retiring;
 mod roster;

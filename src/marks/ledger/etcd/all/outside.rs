@@ -7,10 +7,12 @@ use std::time::Duration;
 
 use etcd_client::{Txn, TxnOp};
 
-use super::acts::Subject;
+use super::acts::{Seen, Subject};
 use super::lost;
 use super::membership::Membership;
+use super::raisers::Raisers;
 use super::values::{EMPTY, FLOORS, GATE, GateValue, State, TURN, read, revision_is};
+use crate::base::clock::wall_ms;
 use crate::base::pause::Pause;
 use crate::decide::crew::{Act, Level, Test, Want};
 use crate::decide::owner::Revision;
@@ -20,7 +22,8 @@ use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::HeldFloors;
 use crate::marks::ledger::etcd::pages::{ReadError, next_audit};
 use crate::marks::ledger::etcd::values;
-use crate::marks::ledger::{FloorChange, KeeperHandle, Lift, StoreError};
+use crate::marks::ledger::{FloorChange, KeeperHandle, Lift, RaiseRecord, StoreError};
+use crate::observe::events::{Actor, LastRaise};
 
 /// [`lift`], until it succeeds or the membership is over.
 pub(super) async fn lift_until_done(member: Rc<Membership>, name: Arc<str>, how: Lift) {
@@ -63,7 +66,7 @@ pub(super) async fn lift(
         if !answer.succeeded() {
             continue;
         }
-        let (_, view) = subject.read(
+        let Seen { view, raised_by, .. } = subject.read(
             &acts,
             answer.op_responses().into_iter().next(),
             Revision(answer.origin()?.revision),
@@ -78,10 +81,13 @@ pub(super) async fn lift(
             (None, Some((level, _))) => (level, false),
             (Some((Want::Reset(..), _)), _) | (None, None) => return Ok(None),
         };
-        lifted = how(highest)
-            .filter(|level| level.token > highest.token)
-            .map(|level| (highest, level));
-        let level = lifted.map_or(highest, |(_, level)| level);
+        let higher = how(highest).filter(|level| level.token > highest.token);
+        subject.raisers = Raisers {
+            own: higher.map(|level| by_watch(member, level)),
+            wanted: raised_by,
+        };
+        lifted = higher.map(|level| (highest, level));
+        let level = higher.unwrap_or(highest);
         let unchanged = vec![Test::MarkIs(mark_at), Test::WantIs(want_at)];
         subject.lost_at = member.roster.borrow().lost_at;
         let is_free = view.others.is_empty() && !lost::is_held(member, name, Wait::Over);
@@ -96,6 +102,19 @@ pub(super) async fn lift(
         }];
     }
     Err(Failure::Busy.into())
+}
+
+fn by_watch(member: &Membership, level: Level) -> Arc<RaiseRecord> {
+    Arc::new(RaiseRecord {
+        token: level.token,
+        format: level.format,
+        raise: LastRaise {
+            by: Actor::Watch,
+            at_ms: wall_ms(),
+        },
+        gate: Some(member.cluster.settings.instance.as_str().into()),
+        statement: None,
+    })
 }
 
 /// Records a clean stop for a membership that is over, as soon as all writes of its keeper have settled. Time doesn't

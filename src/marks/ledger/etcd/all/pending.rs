@@ -44,7 +44,7 @@ async fn read(member: &Membership, names: &[String]) -> Option<Vec<Pending>> {
     let pending = subjects
         .zip(answer.op_responses())
         .filter_map(|(subject, answer)| {
-            let (_, view) = subject.read(&[], Some(answer), Revision(0)).ok()?;
+            let view = subject.read(&[], Some(answer), Revision(0)).ok()?.view;
             Some(Pending {
                 resource: subject.name.to_owned(),
                 mark: view.mark.map(|(level, _)| level),

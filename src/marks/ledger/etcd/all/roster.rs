@@ -10,7 +10,9 @@ use super::values::{self, ALIVE, GATE, GateValue, LostValue, State, WANT};
 use crate::decide::crew::{GateId, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, UncleanRun};
+use crate::marks::ledger::RaisedBy;
 use crate::marks::ledger::etcd::OpenError;
+use crate::marks::ledger::etcd::raisers::read_raiser;
 use crate::marks::ledger::etcd::values::Keys;
 
 #[derive(Debug, Default)]
@@ -38,11 +40,12 @@ pub(super) struct Gate {
     pub unclean_run: Option<UncleanRun>,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Wanted {
     pub want: Want,
     pub revision: Revision,
     pub resource: String,
+    pub raised_by: RaisedBy,
     pub seen_at: Instant,
 }
 
@@ -116,6 +119,7 @@ impl Roster {
                     want,
                     revision,
                     resource,
+                    raised_by: read_raiser(kv.value()),
                     seen_at,
                 },
             );

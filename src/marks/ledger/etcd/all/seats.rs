@@ -6,18 +6,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::acts::Seen;
 use super::leaves::Leaves;
 use super::link::JoinWaiter;
 use super::lost;
 use super::membership::Membership;
 use super::pace::ENOUGH;
+use super::raisers::Raisers;
+use super::roster::Wanted;
 use super::values::State;
 use crate::base::TokenFormat;
 use crate::base::pause::Pause;
 use crate::decide::crew::{Act, Around, GateId, Level, OwnChange, Plan, Purpose, Seat, View, Want};
 use crate::decide::owner::Revision;
 use crate::decide::proof::{NameId, Wait};
-use crate::marks::ledger::{Audit, CrewReply, Floors, StoreError};
+use crate::marks::ledger::{Audit, CrewReply, Floors, RaisedBy, StoreError};
 
 pub(super) struct Seats {
     member: Rc<Membership>,
@@ -33,6 +36,7 @@ pub(super) struct Seats {
 pub(super) struct Place {
     pub name: Arc<str>,
     pub audit: Option<Audit>,
+    pub raisers: Raisers,
     seat: Seat,
     /// The format of this gate's own token, for its floor.
     format: TokenFormat,
@@ -56,6 +60,23 @@ impl Place {
     pub(super) fn want(&self) -> Option<Want> {
         self.seat.view().want.map(|(want, _)| want)
     }
+
+    /// See [`Seat::hear`].
+    fn hear(&mut self, wanted: Wanted) -> bool {
+        let is_news = self.seat.hear(wanted.want, wanted.revision);
+        if self.seat.view().want == Some((wanted.want, wanted.revision)) {
+            self.raisers.wanted = wanted.raised_by;
+        }
+        is_news
+    }
+
+    /// Drops the raisers that the seat has no use for after a new view. A token can come again after a reset.
+    fn update_raisers(&mut self, of_highest: RaisedBy) {
+        self.raisers.wanted = self.want().and(of_highest);
+        if !self.seat.has_own() && self.seat.offer().is_none() {
+            self.raisers.own = None;
+        }
+    }
 }
 
 impl Seats {
@@ -75,8 +96,9 @@ impl Seats {
         &self.places[&id]
     }
 
-    pub(super) fn join(&mut self, name: Arc<str>, purpose: Purpose, waiter: JoinWaiter) {
+    pub(super) fn join(&mut self, name: Arc<str>, purpose: Purpose, raised_by: RaisedBy, waiter: JoinWaiter) {
         let (id, place) = self.ask(name, Some(purpose.format), waiter);
+        place.raisers.own = raised_by;
         place.seat.join_for(purpose);
         self.schedule(id, Duration::ZERO);
     }
@@ -86,11 +108,13 @@ impl Seats {
         name: Arc<str>,
         own: Option<OwnChange>,
         audit: Option<Audit>,
+        raised_by: RaisedBy,
         waiter: JoinWaiter,
     ) {
         let format = own.map(|own| own.level().format);
         let (id, place) = self.ask(name, format, waiter);
         place.audit = audit.or(place.audit.take());
+        place.raisers.add_own(raised_by);
         place.seat.conclude_change(own);
         // The users have heard of the want when this gate has. If they leave first, its next transaction joins.
         let wait = match std::mem::take(&mut place.has_wanted) {
@@ -111,6 +135,7 @@ impl Seats {
         let place = self.places.entry(id).or_insert_with(|| Place {
             name,
             audit: None,
+            raisers: Raisers::default(),
             seat: Seat::default(),
             format: TokenFormat::Integer,
             has_wanted: false,
@@ -125,11 +150,12 @@ impl Seats {
         (id, place)
     }
 
-    pub(super) fn announce(&mut self, name: &str, level: Level) {
+    pub(super) fn announce(&mut self, name: &str, level: Level, raised_by: RaisedBy) {
         let id = NameId::of(name);
         let Some(place) = self.places.get_mut(&id) else {
             return;
         };
+        place.raisers.add_own(raised_by);
         place.seat.announce(level);
         place.format = level.format;
         // Most drains are so short that one transaction does it all.
@@ -179,18 +205,12 @@ impl Seats {
         let Some(place) = self.places.get_mut(&id) else {
             return;
         };
-        let heard = self
-            .member
-            .roster
-            .borrow()
-            .wants
-            .get(&id)
-            .map(|wanted| (wanted.want, wanted.revision));
-        let is_news = heard.is_some_and(|(want, revision)| place.seat.hear(want, revision));
+        let heard = self.member.roster.borrow().wants.get(&id).cloned();
+        let is_news = heard.is_some_and(|wanted| place.hear(wanted));
         if let Some((want, _)) = place.seat.view().want.filter(|_| is_news || place.seat.is_here())
             && let Some(keeper) = self.member.keeper()
         {
-            keeper.wanted(&place.name, want);
+            keeper.wanted(&place.name, want, place.raisers.wanted.clone());
         }
     }
 
@@ -232,18 +252,9 @@ impl Seats {
     }
 
     /// Takes the want that a leave has found. The mark is the one that the gate has used.
-    pub(super) fn see_leave(&mut self, id: NameId, want: Option<(Want, Revision)>, landing: Landing) {
-        let mark = self.place(id).seat.view().mark;
-        self.see(
-            id,
-            View {
-                mark,
-                want,
-                ..View::default()
-            },
-            None,
-            landing,
-        );
+    pub(super) fn see_leave(&mut self, id: NameId, mut seen: Seen, landing: Landing) {
+        seen.view.mark = self.place(id).seat.view().mark;
+        self.see(id, seen, landing);
     }
 
     fn take(&mut self, id: NameId) -> Plan {
@@ -272,8 +283,13 @@ impl Seats {
         self.schedule(id, Duration::ZERO);
     }
 
-    /// Takes the view after a transaction. `before` is the mark before it, which it may have written.
-    pub(super) fn see(&mut self, id: NameId, view: View, before: Option<Level>, landing: Landing) {
+    /// Takes the view after a transaction.
+    pub(super) fn see(&mut self, id: NameId, seen: Seen, landing: Landing) {
+        let Seen {
+            view,
+            before,
+            raised_by,
+        } = seen;
         let is_own_work = |at: Revision| at == landing.revision && self.place(id).seat.offer().is_some();
         let has_raised = view.mark.is_some_and(|(_, at)| is_own_work(at));
         let has_wanted = view.want.is_some_and(|(_, at)| is_own_work(at));
@@ -283,7 +299,11 @@ impl Seats {
         {
             heard.remove();
         }
-        if let Some(standing) = self.with(id, |seat, around| seat.see(view, around)) {
+        let standing = self.with(id, |seat, around| seat.see(view, around));
+        self.places
+            .entry(id)
+            .and_modify(|place| place.update_raisers(raised_by.clone()));
+        if let Some(standing) = standing {
             self.places
                 .entry(id)
                 .and_modify(|place| place.has_wanted = has_wanted);
@@ -294,6 +314,7 @@ impl Seats {
                 has_wanted,
                 before: before.map(|level| level.token),
                 has_dropped_reset: self.place(id).seat.has_dropped_reset(),
+                raised_by,
             };
             self.tell(id, Ok(reply));
         }

@@ -11,8 +11,9 @@ use crate::base::{Token, TokenFormat};
 use crate::decide::crew::{GateId, Level, Want};
 use crate::decide::proof::{NameId, Reach, Session, Sighting};
 use crate::marks::ledger::etcd::OpenError;
+use crate::marks::ledger::etcd::raiser_value::RaiserValue;
 use crate::marks::ledger::etcd::values::{self, DecodeError, FORMAT_ALL, Keys};
-use crate::marks::ledger::{Mark, ms_up};
+use crate::marks::ledger::{Mark, RaiseRecord, ms_up};
 
 // The colon keeps these folders apart from other stores whose prefixes begin with this one.
 /// What all gates watch.
@@ -202,9 +203,11 @@ struct WantValue {
     vacant: bool,
     /// The gate at which an operator has ordered a reset.
     reset_by: Option<String>,
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    raiser: Option<RaiserValue>,
 }
 
-pub(super) fn write_want(resource: &str, want: Want) -> Vec<u8> {
+pub(super) fn write_want(resource: &str, want: Want, raised_by: Option<&RaiseRecord>) -> Vec<u8> {
     let (level, reset_by) = match want {
         Want::Raise(level) => (level, None),
         Want::Reset(level, gate) => (level, Some(gate.to_string())),
@@ -216,6 +219,7 @@ pub(super) fn write_want(resource: &str, want: Want) -> Vec<u8> {
         token_format: level.format.as_str().to_owned(),
         vacant: level.is_vacant,
         reset_by,
+        raiser: raised_by.map(RaiserValue::of),
     })
 }
 
@@ -257,10 +261,14 @@ pub(super) fn mark_of(level: Level) -> Mark {
 
 /// The usual value of a mark, but with a beginning whose bytes have the order of the tokens. So etcd can compare a
 /// token with it.
-pub(super) fn write_level(level: Level) -> Vec<u8> {
+pub(super) fn write_level(level: Level, raised_by: Option<&RaiseRecord>) -> Vec<u8> {
     let vacant = if level.is_vacant { r#""vacant":true,"# } else { "" };
     let head = format!(r#"{}",{vacant}"#, order(level.format, level.token));
-    [head.as_bytes(), &values::write_mark(&mark_of(level))[1..]].concat()
+    [
+        head.as_bytes(),
+        &values::write_mark(&mark_of(level), raised_by)[1..],
+    ]
+    .concat()
 }
 
 /// Sorts before the value of a mark with this token, and after all with lower ones.
@@ -295,17 +303,18 @@ mod tests {
         let format = TokenFormat::Integer;
         for token in [0, 9, 10, 255, 256, u128::from(u64::MAX) - 1].map(Token) {
             for is_vacant in [false, true] {
-                let value = write_level(Level {
+                let level = Level {
                     token,
                     format,
                     is_vacant,
-                });
+                };
+                let value = write_level(level, None);
                 assert!(order(format, token).as_bytes() < &value[..]);
                 assert!(&value[..] < order(format, Token(token.0 + 1)).as_bytes());
                 assert!(&value[..] < order(TokenFormat::Pair, Token(0)).as_bytes());
                 let mark = values::read_mark(&value).unwrap();
                 assert_eq!(mark.token, token);
-                assert!(&values::write_mark(&mark)[..] < order(format, Token(0)).as_bytes());
+                assert!(&values::write_mark(&mark, None)[..] < order(format, Token(0)).as_bytes());
             }
         }
     }

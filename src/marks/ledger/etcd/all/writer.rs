@@ -167,15 +167,17 @@ impl TransactionWriter {
     async fn take(&mut self, order: Order) {
         match order {
             Order::Attach(keeper) => *self.member.keeper.borrow_mut() = Some(keeper),
-            Order::Join(name, _, waiter) | Order::Conclude(name, _, _, waiter)
+            Order::Join(name, .., waiter) | Order::Conclude(name, .., waiter)
                 if name.len() > NAME_BYTES_MAX =>
             {
                 refuse_long(&name, waiter);
             }
-            Order::Join(name, purpose, waiter) => self.seats.join(name, purpose, waiter),
+            Order::Join(name, purpose, by, waiter) => self.seats.join(name, purpose, by, waiter),
             Order::Leave(id) => self.seats.leave(id),
-            Order::Announce(name, level) => self.seats.announce(&name, level),
-            Order::Conclude(name, own, audit, waiter) => self.seats.conclude(name, own, audit, waiter),
+            Order::Announce(name, level, by) => self.seats.announce(&name, level, by),
+            Order::Conclude(name, own, audit, by, waiter) => {
+                self.seats.conclude(name, own, audit, by, waiter)
+            }
             Order::Lift(name, lift) => drop(spawn_local(outside::lift_until_done(
                 Rc::clone(&self.member),
                 name,
@@ -234,7 +236,8 @@ impl TransactionWriter {
             && batch.len() < self.width
             && let Some((id, acts)) = self.seats.next(now)
         {
-            bytes += acts::bytes(&self.seats.place(id).name);
+            let place = self.seats.place(id);
+            bytes += acts::bytes(&place.name) + place.raisers.bytes();
             if bytes > BYTES_MAX && !batch.seats.is_empty() {
                 self.seats.again(id);
                 break;
@@ -302,6 +305,7 @@ impl TransactionWriter {
             floors: self.floors_revision,
             lost_at,
             audit: None,
+            raisers: self.seats.place(id).raisers.clone(),
         }
     }
 
@@ -363,7 +367,7 @@ impl TransactionWriter {
                 .subject(id, batch.lost_at)
                 .read(&acts, answers.next(), revision)
             {
-                Ok((before, view)) => self.seats.see(id, view, before, landing),
+                Ok(seen) => self.seats.see(id, seen, landing),
                 Err(error) => self
                     .seats
                     .fail_for_good(id, &StoreError::Failed(error.to_string())),
@@ -371,7 +375,8 @@ impl TransactionWriter {
         }
         let mut wants = leaves::wants(answers.next()).into_iter();
         for id in batch.leaves {
-            self.seats.see_leave(id, wants.next().flatten(), landing);
+            self.seats
+                .see_leave(id, wants.next().unwrap_or_default(), landing);
         }
         for (_, (_, mut caller)) in batch.sessions {
             caller.tell(Ok(()));

@@ -12,6 +12,7 @@ use crate::marks::ledger::Change;
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::cluster::Parts;
 use crate::marks::ledger::etcd::jobs::Pending;
+use crate::marks::ledger::etcd::raisers;
 use crate::marks::ledger::etcd::values::{self, Keys};
 
 impl Pending {
@@ -20,7 +21,7 @@ impl Pending {
     fn bytes(&self) -> usize {
         let audit = self.change.audit();
         let audit = audit.map_or(0, |audit| audit.from.len() + audit.reason.len() + audit.by.len());
-        3 * self.change.name().len() + audit + OVERHEAD_BYTES
+        3 * self.change.name().len() + audit + raisers::bytes(self.raised_by.as_deref()) + OVERHEAD_BYTES
     }
 }
 
@@ -136,7 +137,8 @@ impl Marks {
                 let known = self.attempt(change).known;
                 when.push(Compare::mod_revision(key.clone(), CompareOp::Equal, known.0));
                 if self.writes(change) {
-                    then.push(TxnOp::put(key.clone(), values::write_mark(change.mark()), None));
+                    let value = values::write_mark(change.mark(), pending.raised_by.as_deref());
+                    then.push(TxnOp::put(key.clone(), value, None));
                 }
                 otherwise.push(TxnOp::get(key, None));
             }
@@ -191,7 +193,7 @@ mod tests {
             name: Arc::from(name),
             mark: mark(token),
         };
-        Pending::new(change, Box::new(|_| {}))
+        Pending::new(change, None, Box::new(|_| {}))
     }
 
     fn reset(name: &str) -> Pending {
@@ -205,7 +207,7 @@ mod tests {
             mark: mark(1),
             audit,
         };
-        Pending::new(change, Box::new(|_| {}))
+        Pending::new(change, None, Box::new(|_| {}))
     }
 
     fn sizes(bounds: &Bounds, queue: Vec<Pending>) -> Vec<usize> {
@@ -241,7 +243,7 @@ mod tests {
         let (tell, told) = channel();
         let change = raise("a", 1).change.clone();
         let done = move |result: Result<(), StoreError>| tell.send(result).unwrap();
-        drop(Pending::new(change, Box::new(done)));
+        drop(Pending::new(change, None, Box::new(done)));
         assert!(matches!(told.recv(), Ok(Err(StoreError::NotOwner))));
     }
 

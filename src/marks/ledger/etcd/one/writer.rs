@@ -21,14 +21,16 @@ use crate::marks::ledger::etcd::failure::Failure;
 use crate::marks::ledger::etcd::floors::{HeldFloors, Step};
 use crate::marks::ledger::etcd::jobs::{Job, Pending, WriterExit, over, read_aside};
 use crate::marks::ledger::etcd::pages::{ReadError, all_marks, next_audit};
+use crate::marks::ledger::etcd::raisers::NewestMarks;
 use crate::marks::ledger::etcd::tenure::Tenure;
 use crate::marks::ledger::etcd::values::{self, NAME_BYTES_MAX};
-use crate::marks::ledger::{FloorChange, Floors, NamedMarks, StoreError};
+use crate::marks::ledger::{FloorChange, Floors, NamedMarks, RaiseRecord, StoreError};
 
 pub(in crate::marks::ledger::etcd) struct Writer {
     cluster: Arc<Cluster>,
     tenure: Arc<Tenure>,
     marks: Marks,
+    newest: NewestMarks,
     floors: HeldFloors,
     bounds: Bounds,
     next_audit: u64,
@@ -45,6 +47,7 @@ impl Writer {
             cluster,
             tenure,
             marks: Marks::new(),
+            newest: NewestMarks::default(),
             floors: HeldFloors::default(),
             bounds: Bounds::USUAL,
             next_audit: 0,
@@ -58,7 +61,7 @@ impl Writer {
         &mut self,
         is_new: bool,
     ) -> Result<NamedMarks, OpenError> {
-        let stored = all_marks(&self.cluster, self.tenure.revision.0).await?;
+        let stored = all_marks(&self.cluster, self.tenure.revision.0, |kv| self.newest.see(kv)).await?;
         if is_new && let Some(first) = stored.first() {
             return Err(OpenError::Incomplete {
                 key: self.cluster.keys.marker(),
@@ -94,6 +97,11 @@ impl Writer {
     /// The floors, after [`Writer::load`].
     pub(in crate::marks::ledger::etcd) fn floors(&self) -> Floors {
         self.floors.floors.clone()
+    }
+
+    /// The raisers of the newest marks, after [`Writer::load`].
+    pub(in crate::marks::ledger::etcd) fn take_raisers(&mut self) -> Vec<(String, Arc<RaiseRecord>)> {
+        std::mem::take(&mut self.newest).raisers(&self.cluster.keys)
     }
 
     /// Does the jobs until the tenure is over or the ledger is closed.
@@ -136,7 +144,7 @@ impl Writer {
                 Some(Job::Settle(wait, reply)) => {
                     let _gone = reply.send(marker.settle(wait).await);
                 }
-                Some(read @ (Job::Scan { .. } | Job::AuditTrail(..))) => {
+                Some(read @ (Job::Scan { .. } | Job::AuditTrail(..) | Job::Raiser(..))) => {
                     drop(read_aside(&self.cluster, read))
                 }
                 // Without a ledger, no gate can let anything through.

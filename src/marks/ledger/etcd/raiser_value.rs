@@ -1,0 +1,62 @@
+//! The member `raiser` in the value of a mark or a want. Released gates ignore it.
+//!
+//! Every gate writes a value whole. So the member always belongs to the token beside it, and a gate that doesn't know
+//! the member drops it with its next write.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::marks::ledger::{Mark, RaiseRecord};
+use crate::observe::events::{Actor, LastRaise};
+use crate::observe::statement::{Statement, readable};
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct RaiserValue {
+    /// A client's address, `operator` or `watch`.
+    by: String,
+    at_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    gate: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    login: Option<Box<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    says: Option<Box<str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    says_lock: Option<Box<str>>,
+}
+
+impl RaiserValue {
+    pub(super) fn of(record: &RaiseRecord) -> RaiserValue {
+        let statement = record.statement.as_deref();
+        RaiserValue {
+            by: record.raise.by.to_string(),
+            at_ms: record.raise.at_ms,
+            gate: record.gate.as_deref().map(str::to_owned),
+            login: statement.and_then(|statement| statement.login.clone()),
+            says: statement.and_then(|statement| statement.holder.clone()),
+            says_lock: statement.and_then(|statement| statement.lock.clone()),
+        }
+    }
+
+    /// The record for the token of this mark. `None` if `by` is of a kind that this version doesn't know.
+    pub(super) fn record(&self, mark: Mark) -> Option<RaiseRecord> {
+        let by = match &*self.by {
+            "operator" => Actor::Operator,
+            "watch" => Actor::Watch,
+            address => Actor::Client(address.parse().ok()?),
+        };
+        let [says, says_lock, login] =
+            [&self.says, &self.says_lock, &self.login].map(|text| text.as_deref().unwrap_or_default());
+        Some(RaiseRecord {
+            token: mark.token,
+            format: mark.format,
+            raise: LastRaise {
+                by,
+                at_ms: self.at_ms,
+            },
+            gate: self.gate.as_deref().and_then(readable).map(Arc::from),
+            statement: Statement::of(says, says_lock, login),
+        })
+    }
+}

@@ -1,0 +1,124 @@
+//! Reads who has raised the marks and the wants in etcd. Nothing else depends on what is read here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use etcd_client::KeyValue;
+use serde::Deserialize;
+
+use super::cluster::Cluster;
+use super::raiser_value::RaiserValue;
+use super::values::{Keys, json, mark_of};
+use crate::marks::ledger::{LATEST_RAISES, RaiseRecord, RaisedBy, StoreError};
+
+/// The members that marks and wants have in common.
+#[derive(Deserialize)]
+struct RaisedValue {
+    token: String,
+    token_format: String,
+    raiser: Option<RaiserValue>,
+}
+
+/// The raiser in the value of a mark or a want. One that can't be read counts as unknown, and never stops a gate.
+pub(super) fn read_raiser(value: &[u8]) -> RaisedBy {
+    let value: RaisedValue = serde_json::from_slice(value).ok()?;
+    let mark = mark_of(&value.token, &value.token_format, 0).ok()?;
+    value.raiser?.record(mark).map(Arc::new)
+}
+
+/// How many bytes a raiser adds to a value.
+pub(super) fn bytes(raised_by: Option<&RaiseRecord>) -> usize {
+    raised_by.map_or(0, |record| json(&RaiserValue::of(record)).len())
+}
+
+/// Reads the raiser of a resource's mark from etcd.
+pub(super) async fn fetch(cluster: &Cluster, name: &str) -> Result<RaisedBy, StoreError> {
+    let found = cluster.get(cluster.keys.mark(name), None).await;
+    let found = found.map_err(|failure| failure.told())?;
+    Ok(found.kvs().first().and_then(|kv| read_raiser(kv.value())))
+}
+
+/// The [`LATEST_RAISES`] marks that were written last, by their revisions and the order in which they were read.
+#[derive(Default)]
+pub(super) struct NewestMarks {
+    marks: BTreeMap<(i64, usize), KeyValue>,
+    seen: usize,
+}
+
+impl NewestMarks {
+    pub(super) fn see(&mut self, kv: &KeyValue) {
+        self.seen += 1;
+        self.marks.insert((kv.mod_revision(), self.seen), kv.clone());
+        if self.marks.len() > LATEST_RAISES {
+            self.marks.pop_first();
+        }
+    }
+
+    /// Their resources and raisers, the oldest first.
+    pub(super) fn raisers(self, keys: &Keys) -> Vec<(String, Arc<RaiseRecord>)> {
+        let raisers = self.marks.into_values().filter_map(|kv| {
+            let name = std::str::from_utf8(keys.name(kv.key())?).ok()?;
+            Some((name.to_owned(), read_raiser(kv.value())?))
+        });
+        raisers.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{Token, TokenFormat};
+    use crate::marks::ledger::Mark;
+    use crate::marks::ledger::etcd::values::{read_mark, write_mark};
+    use crate::observe::events::{Actor, LastRaise};
+    use crate::observe::statement::Statement;
+
+    const MARK: Mark = Mark {
+        token: Token(7),
+        format: TokenFormat::Hex,
+        raised_at_ms: 1,
+    };
+
+    fn with_raiser(raiser: &str) -> Vec<u8> {
+        format!(r#"{{"format":1,"token":"7","token_format":"hex","raised_at_ms":1,"raiser":{raiser}}}"#)
+            .into()
+    }
+
+    #[test]
+    fn each_kind_of_raiser_is_read_back_from_a_value_of_format_1() {
+        for by in [
+            Actor::Watch,
+            Actor::Operator,
+            Actor::Client("::1".parse().unwrap()),
+        ] {
+            let record = RaiseRecord {
+                token: MARK.token,
+                format: MARK.format,
+                raise: LastRaise { by, at_ms: 2 },
+                gate: Some("host:1".into()),
+                statement: Statement::of(&"é\"".repeat(999), "", "app"),
+            };
+            let value = write_mark(&MARK, Some(&record));
+            assert!(value.starts_with(br#"{"format":1,"#));
+            assert_eq!(read_mark(&value), Ok(MARK));
+            assert_eq!(read_raiser(&value).as_deref(), Some(&record));
+        }
+        assert_eq!(read_raiser(&write_mark(&MARK, None)), None);
+    }
+
+    #[test]
+    fn a_raiser_that_cannot_be_read_leaves_its_mark_readable() {
+        for raiser in ["5", "{}", r#"{"by":"a later kind","at_ms":1}"#] {
+            assert_eq!(read_raiser(&with_raiser(raiser)), None);
+            assert_eq!(read_mark(&with_raiser(raiser)), Ok(MARK));
+        }
+    }
+
+    #[test]
+    fn stored_texts_lose_their_control_characters() {
+        let value = with_raiser(r#"{"by":"watch","at_ms":1,"gate":"a\n","says":"b\u001b"}"#);
+        let record = read_raiser(&value).unwrap();
+        assert_eq!(record.gate.as_deref(), Some("a�"));
+        assert_eq!(record.statement, Statement::of("b�", "", ""));
+    }
+}

@@ -1,0 +1,40 @@
+//! Who has brought a mark's token, for a ledger that stores this with the mark. It is only shown to people.
+
+use std::sync::Arc;
+
+use super::{Change, Done, StoreError};
+use crate::base::{Token, TokenFormat};
+use crate::observe::events::LastRaise;
+use crate::observe::statement::Statement;
+
+/// The origin of one token. It says nothing about any other token of its resource.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct RaiseRecord {
+    pub(crate) token: Token,
+    pub(crate) format: TokenFormat,
+    pub(crate) raise: LastRaise,
+    /// The name of the gate that the token came to. A gate that doesn't share its marks has none.
+    pub(crate) gate: Option<Arc<str>>,
+    pub(crate) statement: Option<Arc<Statement>>,
+}
+
+/// The record of a raise, if its origin is known.
+pub(crate) type RaisedBy = Option<Arc<RaiseRecord>>;
+
+/// The number of resources whose latest raise a gate always has in memory.
+pub(crate) const LATEST_RAISES: usize = 50_000;
+
+/// A ledger that stores a [`RaiseRecord`] with each mark.
+pub(crate) trait RaiseRecords: Send + Sync {
+    /// This gate's name for people.
+    fn gate(&self) -> Arc<str>;
+
+    /// [`super::Ledger::submit`], with the origin of the change's token.
+    fn submit_by(&self, change: Change, raised_by: RaisedBy, done: Done);
+
+    /// The origin of a resource's durable mark. It blocks the thread.
+    fn read(&self, name: &str) -> Result<RaisedBy, StoreError>;
+
+    /// The records of the [`LATEST_RAISES`] newest marks that were loaded, the oldest first. Only the first call gets them.
+    fn take_loaded(&self) -> Vec<(String, Arc<RaiseRecord>)>;
+}
