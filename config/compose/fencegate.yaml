@@ -42,7 +42,10 @@ listeners:
         match: { path: "/{bucket}" }
         resource: "bucket/{bucket}"
         token: &token { header: Fencing-Token }
+        # Longer than the wait after a gate's failure, so that a new holder gets no 503.
+        drain_timeout: 85s
       - name: object
         match: { path: "/{bucket}/{*key}" }
         resource: "bucket/{bucket}"
         token: *token
+        drain_timeout: 85s

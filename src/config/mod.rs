@@ -20,6 +20,7 @@ mod dialects;
 mod expand;
 mod exposure;
 mod expressions;
+mod failover;
 mod findings;
 mod hint;
 mod key;
@@ -296,6 +297,7 @@ fn read_root<S>(
     let (keys, listeners) = (keys?, listeners?);
     unasked::check(reader, &listeners);
     exposure::check(reader, &listeners);
+    failover::check(reader, &keys.store, &listeners);
     let shutdown_timeout = keys.shutdown_timeout(reader, settle_after_max(&listeners));
     let fences: Vec<_> = listeners
         .iter()

@@ -5,6 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde_json::Value as Json;
 
@@ -154,6 +155,8 @@ pub struct Reader {
     pub(super) url_tls: UrlTls,
     /// `upstream.password_file` of the listener that is being read.
     pub(super) own_password: Option<super::OwnPassword>,
+    /// The `drain_timeout` of each rule, by the name of its listener and its own.
+    pub(super) drain_timeouts: HashMap<String, HashMap<Arc<str>, Duration>>,
     /// The latest key `action` was `pass`.
     pub(super) last_rule_passes: bool,
     /// Who may use the listener that is being read.

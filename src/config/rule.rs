@@ -260,6 +260,8 @@ pub(crate) fn build_rules_with<K, F: Clone, R: AnyRule>(
         }
         let values = one.fences.iter().map(|fence| fence.value.clone()).collect();
         let rule = build(&one.keys, values, terms.build(reader, index, drain));
+        let timeouts = reader.drain_timeouts.entry(listener.name.clone()).or_default();
+        timeouts.insert(rule.name.clone(), rule.drain_timeout);
         terms.check_forgetting(reader);
         for (placed, mut fence) in one.fences.iter().zip(rule.fences()) {
             fence.shape.forget_after = terms.forget_after;

@@ -42,7 +42,7 @@ pub(super) fn check<S>(reader: &mut Reader, listeners: &[Configured<S>]) {
     }
 }
 
-fn enforced<S>(one: &Configured<S>) -> impl Iterator<Item = &Fenced> {
+pub(super) fn enforced<S>(one: &Configured<S>) -> impl Iterator<Item = &Fenced> {
     let fences = one.fences.iter().map(|(_, fence)| fence);
     fences.filter(|fence| fence.mode == Mode::Enforce)
 }

@@ -6,6 +6,7 @@ mod admin_page;
 mod admin_tls;
 mod compose;
 mod config;
+mod config_failover;
 mod config_limits;
 mod config_tcp;
 mod config_urls;

@@ -29,6 +29,7 @@ config: {}
 #          match: { path: "/{bucket}/{*key}" }
 #          resource: "bucket/{bucket}"
 #          token: { header: Fencing-Token }
+#          drain_timeout: 105s       # with etcd: longer than the wait after a gate's failure
 
 # The text of a file for a gate on a host, as `fencegate init` writes it: --set-file configFile=fence.yaml. The chart
 # replaces the host's addresses and paths, and its notes say how to copy the secrets. A key of `config` replaces that of the file.

@@ -24,6 +24,8 @@ pub use self::overlap::Overlap;
 use crate::base::Moment;
 pub use StoredMark as Held;
 
+/// Where all gates are active, the others retire a gate after so long without a sign of life.
+pub(crate) const ALIVE_TTL_MAX: Duration = Duration::from_secs(5);
 /// The holder leaves the last tenth of a lease unused, because two clocks may run at different speeds. No
 /// clock is wrong by so much.
 const MARGIN_PART: u32 = 10;

@@ -16,7 +16,7 @@ use super::values::{
 };
 use crate::base::clock::{boot_now, wall_ms};
 use crate::decide::crew::GateId;
-use crate::decide::owner::{Marker, Overlap, Revision, Validity};
+use crate::decide::owner::{ALIVE_TTL_MAX, Marker, Overlap, Revision, Validity};
 use crate::marks::ledger::Floors;
 use crate::marks::ledger::etcd::OpenError;
 use crate::marks::ledger::etcd::cluster::{Answer, Cluster, Parts, keys_read, ranges_read};
@@ -198,7 +198,10 @@ pub(in crate::marks::ledger::etcd) async fn enter(
 
 /// A lease for the key `all:alive/ID`.
 pub(super) async fn grant(cluster: &Cluster) -> Result<Lease, Failure> {
-    let seconds = cluster.settings.ttl_seconds().min(ALIVE_SECONDS);
+    let seconds = cluster
+        .settings
+        .ttl_seconds()
+        .min(ALIVE_TTL_MAX.as_secs().cast_signed());
     let granted = cluster.grant(seconds).await?;
     Ok(Lease {
         id: granted.id(),
@@ -335,6 +338,3 @@ pub(in crate::marks::ledger::etcd) async fn turn_back(
     }
     Ok(())
 }
-
-/// After so long without a sign of life, the others retire a gate.
-const ALIVE_SECONDS: i64 = 5;

@@ -1,0 +1,132 @@
+//! Warns of a `drain_timeout` that ends before the wait after a gate's failure, where gates share their marks in etcd.
+//!
+//! It takes the other gates to have the same configuration. `docs/several-gates.md` has the waits.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use super::reader::Reader;
+use super::unasked::enforced;
+use super::values::show_duration;
+use super::{Configured, Store, settle_after_max};
+use crate::decide::owner::{ALIVE_TTL_MAX, GRACE};
+use crate::decide::rules::{FenceIndex, Fenced, Mode};
+
+pub(super) fn check<S>(reader: &mut Reader, store: &Store, listeners: &[Configured<S>]) {
+    let Store::Etcd(etcd) = store else { return };
+    let waits = Waits::new(reader, etcd.owner_ttl, settle_after_max(listeners));
+    let proving = have_proof(reader, listeners.len());
+    let others = listeners
+        .iter()
+        .zip(&proving)
+        .filter(|(_, has_proof)| !**has_proof);
+    let unproven = FenceIndex::of(others.flat_map(|(one, _)| enforced(one)).cloned());
+    for (one, has_proof) in listeners.iter().zip(proving) {
+        let wait_of = |fence: &Fenced| match has_proof && unproven.first_like(fence).is_none() {
+            true => &waits.with_proof,
+            false => &waits.without_proof,
+        };
+        check_listener(reader, one, wait_of);
+    }
+}
+
+/// Warns once, at the first rule with the longest wait.
+fn check_listener<'w, S>(reader: &mut Reader, one: &Configured<S>, wait_of: impl Fn(&Fenced) -> &'w Wait) {
+    let name = &one.listener.name;
+    let timeouts = reader.drain_timeouts.remove(&**name).unwrap_or_default();
+    let fences = one.fences.iter().filter(|(_, fence)| fence.mode == Mode::Enforce);
+    let mut short: Vec<_> = fences
+        .filter_map(|(at, fence)| Some((*at, &fence.rule, *timeouts.get(&fence.rule)?, wait_of(fence))))
+        .filter(|(_, _, timeout, wait)| *timeout < wait.length)
+        .collect();
+    let Some(&(at, rule, timeout, wait)) = short.iter().rev().max_by_key(|(.., wait)| wait.length) else {
+        return;
+    };
+    short.dedup_by_key(|(_, rule, ..)| *rule);
+    let more = match short.len() - 1 {
+        0 => String::new(),
+        more => format!(" and in {more} more of this listener"),
+    };
+    let message = format!(
+        "listener {name:?}: after a gate's failure, new holders wait up to {} ({}), but the drain_timeout of rule {rule:?} \
+         is {}, so they are refused before their turn comes; set drain_timeout: {} in that rule{more}, or shorten the wait",
+        show_duration(wait.length),
+        wait.parts,
+        show_duration(timeout),
+        show_duration(wait.length.saturating_add(MARGIN)),
+    );
+    reader.warn(at, message);
+}
+
+/// How long a request of a new holder can wait at a gate that serves.
+#[derive(Clone)]
+struct Wait {
+    length: Duration,
+    /// What it consists of, in words.
+    parts: String,
+}
+
+struct Waits {
+    with_proof: Wait,
+    without_proof: Wait,
+}
+
+impl Waits {
+    fn new(reader: &Reader, owner_ttl: Duration, settle_after: Duration) -> Waits {
+        let notice = (owner_ttl.min(ALIVE_TTL_MAX) + RETIREMENT, "to notice the failure");
+        let mut parts = vec![
+            (owner_ttl, "for owner_ttl"),
+            (settle_after, "for the longest settle_after"),
+        ];
+        parts.extend(
+            reader
+                .behaviour
+                .dies_when_paused
+                .then_some((GRACE, "for version: 2")),
+        );
+        if reader.added.are_all_active {
+            parts.insert(0, notice);
+        }
+        // With `active: one`, a standby refuses at once until it takes over. No `drain_timeout` covers that time.
+        let without_proof = Wait::of(&parts);
+        Waits {
+            with_proof: match reader.added.are_all_active {
+                true => Wait::of(&[notice]),
+                false => without_proof.clone(),
+            },
+            without_proof,
+        }
+    }
+}
+
+impl Wait {
+    fn of(parts: &[(Duration, &str)]) -> Wait {
+        let lengths = parts.iter().map(|(length, _)| *length);
+        let words = parts
+            .iter()
+            .map(|(length, why)| format!("{} {why}", show_duration(*length)));
+        Wait {
+            length: lengths.fold(Duration::ZERO, Duration::saturating_add),
+            parts: words.collect::<Vec<_>>().join(", "),
+        }
+    }
+}
+
+/// For each listener, whether it has `upstream.proof`. Only its protocol knows the typed value.
+fn have_proof(reader: &Reader, listeners: usize) -> Vec<bool> {
+    let proofs = reader
+        .shown
+        .iter()
+        .filter(|(key, _)| key.ends_with(".upstream.proof"));
+    let shown: HashMap<_, _> = proofs.map(|(key, value)| (&**key, value)).collect();
+    let value = |at| shown.get(&*format!("listeners[{at}].upstream.proof")).copied();
+    (0..listeners)
+        .map(|at| value(at).is_some_and(|proof| proof == true))
+        .collect()
+}
+
+/// From the end of a gate's lease until another gate has retired it. etcd looks for ended leases every 0.5 s, and the
+/// other gate then waits 0.4 s.
+const RETIREMENT: Duration = Duration::from_secs(1);
+/// The advice leaves this much time for a slow etcd.
+const MARGIN: Duration = Duration::from_secs(5);
