@@ -28,6 +28,7 @@ mod passing;
 mod policy;
 mod probe;
 mod proxies;
+mod quick_failover;
 mod raisers;
 mod random_holders;
 mod redirects;
