@@ -26,6 +26,12 @@ pub(crate) struct Access {
 }
 
 impl Access {
+    /// Whether the listener's `allow` keeps some clients out. If it only has trusted proxies, each client of these gets in.
+    pub(super) fn limits_clients(&self) -> bool {
+        let is_proxy = |network| self.proxies.contains(network);
+        self.hosts.iter().any(|hosts| !hosts.cidr.iter().all(is_proxy))
+    }
+
     #[inline]
     pub(crate) fn checks_logins(&self) -> bool {
         !self.clients.is_empty()

@@ -71,7 +71,7 @@ impl<L: Send + Sync + 'static> Credentials<L> {
             Some(allow) if allow.client_cert.is_some() => format!(
                 "{path}.allow.client_cert needs the listener's tls.client_ca_file: without it no client's certificate is verified"
             ),
-            None if reader.access.checks_logins() || reader.access.hosts.is_some() => return,
+            None if reader.access.checks_logins() || reader.access.limits_clients() => return,
             None if !listener.bind.ip().to_canonical().is_loopback() => format!(
                 "{path}: every client that reaches {} could use the store with these credentials; give the listener the key clients, name them in credentials.allow, or ask for their certificates with tls.client_ca_file",
                 listener.bind

@@ -16,6 +16,10 @@ pub(crate) struct TrustedProxies {
 }
 
 impl TrustedProxies {
+    pub(super) fn contains(&self, hosts: &IpNet) -> bool {
+        self.networks.iter().any(|network| network.contains(hosts))
+    }
+
     /// An unknown client is never a trusted proxy.
     pub(crate) fn includes(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();

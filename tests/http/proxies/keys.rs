@@ -95,3 +95,23 @@ fn ends_connections_only_for(harmless: Setup, ending: Setup) {
     assert!(first.send(write_for(JOB).bytes()).try_reply(false).is_err());
     assert!(second.begin(&write_for(JOB)).try_reply().is_err());
 }
+
+#[test]
+fn an_allow_with_only_the_proxies_does_not_protect_the_gates_credentials() {
+    let mut gate = Scene::start(behind_proxy()).gate;
+    std::fs::write(gate.folder.path().join("password"), "a-password").unwrap();
+    for (allowed, is_valid) in [("10.0.0.2", false), (JOB, true)] {
+        gate.setup = behind_proxy()
+            .url("http://127.0.0.1:{port}")
+            .listener(&format!("allow: {{ cidr: [{allowed}] }}"))
+            .upstream("credentials: { basic: { username: gate, password_file: password } }");
+        gate.setup.host = "0.0.0.0".into();
+        let (code, said) = gate.command("check");
+        assert_eq!(code == Some(0), is_valid, "{said}");
+        assert_eq!(
+            said.contains("could use the store with these credentials"),
+            !is_valid,
+            "{said}"
+        );
+    }
+}

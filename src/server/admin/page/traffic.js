@@ -26,9 +26,10 @@ async function loadTraffic(query) {
   return [
     verdict(report),
     report.warnings.map((warning) => notice("warn", warning)),
-    report.listeners.map((listener) => listenerSection(listener, query)),
+    report.listeners.filter(isBusy).map((listener) => listenerSection(listener, query)),
+    idleListeners(report.listeners.filter((listener) => !isBusy(listener))),
     section("This report can't judge", el("ul", {}, report.unjudged.map((text) => el("li", {}, text))),
-      hint("It begins again when a reload changes a listener. ", code("fencegate traffic"), " joins the reports of several gates."),
+      hint("A reload that changes a listener begins a new report. ", code("fencegate traffic"), " joins the reports of several gates."),
       button("Begin a new report", reset)),
   ];
 }
@@ -45,6 +46,14 @@ function verdict({ ready, obstacles }) {
 /** The gate puts commands between backticks. */
 const withCommands = (text) => text.split("`").map((part, at) => (at % 2 === 1 ? code(part) : part));
 
+const isBusy = (listener) => listener.kinds.length > 0 || listener.slowest_write_ms !== null;
+const lookedFor = ({ seconds }) => (seconds < 2 ? `${seconds} s` : duration(seconds * 1000));
+
+function idleListeners(listeners) {
+  const names = listeners.map((listener, at) => [at > 0 && ", ", code(listener.name), ` (in ${lookedFor(listener)})`]);
+  return listeners.length > 0 && empty("No request was observed, refused or left unmatched at ", names, ".");
+}
+
 function listenerSection(listener, query) {
   const search = query.search?.toLowerCase() ?? "";
   const found = listener.kinds.filter((kind) =>
@@ -52,7 +61,7 @@ function listenerSection(listener, query) {
   const shown = "all" in query ? found : found.slice(0, ROWS_MAX);
   const slowest = listener.slowest_write_ms === null ? "none was timed" : duration(listener.slowest_write_ms);
   return section(`Listener ${listener.name}`,
-    hint(`In the last ${duration(listener.seconds * 1000)}: ${counted(listener.kinds.length, "kind")}. `,
+    hint(`In the last ${lookedFor(listener)}: ${counted(listener.kinds.length, "kind")}. `,
       `Slowest write: ${slowest}; `, code("settle_after"), `: ${duration(listener.settle_after_ms)}.`),
     shown.length < found.length &&
       hint(`The first ${shown.length} of ${number(found.length)} rows are shown. `, link("traffic", { ...query, all: "" }, "Show all")),
