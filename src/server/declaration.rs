@@ -254,6 +254,9 @@ impl List {
         }
         if !self.rules.is_empty() {
             listener["rules"] = self.rules.iter().enumerate().map(named).collect();
+        } else if matches!(&*self.protocol, "postgres" | "mysql") {
+            // Only then may these listeners lack rules.
+            listener["mode"] = Mode::Observe.as_str().into();
         }
         let whole = json!({ "version": 1, "store": { "kind": "memory" }, "listeners": [listener] });
         format!("{whole:#}")

@@ -17,7 +17,7 @@ fn it_exits_with_0_only_after_writes_with_tokens_and_without_other_refusals() {
         1,
         &[
             "no request was observed",
-            "no rule has read a token in a write",
+            "no write with a valid token",
             "floors, confirm",
         ],
     );
@@ -51,6 +51,21 @@ fn it_exits_with_0_only_after_writes_with_tokens_and_without_other_refusals() {
     assert_eq!(gate.command("traffic --reset").0, Some(0));
     gate.send(put("/orders/7", 5)).is_ok();
     assert_shows(&gate, 0, &["ready to enforce"]);
+}
+
+#[test]
+fn stale_writes_alone_are_not_enough_and_a_reset_forgets_a_wrong_token() {
+    let (_store, gate) = start_with(observing(ORDERS));
+    gate.send(ask("GET", "/orders/7").token(999_999));
+    gate.send(put("/orders/7", 5));
+    assert_shows(
+        &gate,
+        1,
+        &["would refuse: stale-token", "no write with a valid token"],
+    );
+    gate.command("traffic --reset");
+    gate.send(put("/orders/7", 5));
+    assert_shows(&gate, 0, &["admits its token"]);
 }
 
 #[test]

@@ -113,3 +113,33 @@ fn a_bucket_gets_one_rule_wherever_its_name_is() {
         "{draft}"
     );
 }
+
+#[test]
+fn a_draft_for_ids_of_several_types_takes_all_of_them() {
+    let (_store, mut gate) = start_with(observing(NO_RULES));
+    let long = format!("/docs/{}", "z".repeat(200));
+    let paths = [
+        "/docs/7",
+        "/docs/507f1f77bcf86cd799439011",
+        "/docs/123e4567-e89b-12d3-a456-426614174000/files/1",
+        "/docs/draft-7",
+        "/docs/bulk",
+        &long,
+        "/users/7",
+        "/users/guest-7",
+    ];
+    for path in paths {
+        gate.send(put(path, 1)).is_ok();
+    }
+    let draft = adopt_suggestions(&mut gate);
+    assert!(
+        draft.contains("/docs/{id}/files/{id2:int}") && draft.contains("/users/{id:int}"),
+        "{draft}"
+    );
+    assert!(!gate.command("check").1.contains("never matches"), "{draft}");
+    enforce(&mut gate);
+    for path in paths {
+        gate.send(put(path, 5)).is_ok();
+    }
+    gate.send(put("/docs/8", 1)).is_ok();
+}

@@ -28,7 +28,7 @@ pub(super) struct Arguments {
     /// Print a draft of a rule for each kind of write that no rule matches.
     #[arg(long, conflicts_with = "json")]
     suggest: bool,
-    /// Forget what was seen, and begin a new report.
+    /// Forget the requests and the observed tokens, and begin a new report.
     #[arg(long, conflicts_with_all = ["json", "suggest"])]
     reset: bool,
 }
@@ -80,5 +80,5 @@ const RESET_PATH: &str = "/api/v1/traffic/reset";
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 const ADMIN_HELP: &str = "The admin address of a running gate: HOST:PORT or https://HOST:PORT. Repeat it for several gates \
     [default: 127.0.0.1:9901]";
-const EXIT_CODES: &str = "The report exits with 0 only if writes with tokens have come, all kinds have fitted into it, and \
+const EXIT_CODES: &str = "The report exits with 0 only if writes with valid tokens have come, all kinds have fitted into it, and \
     enforcing refuses nothing but stale tokens. Otherwise it exits with 1.";

@@ -1,6 +1,9 @@
 //! Turns the shape of a path or a key into the pattern of a rule, and into a resource's name. A client's text stays fixed
 //! text, whatever it looks like.
 
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+
 use crate::base::percent::decoded;
 use crate::decide::rules::Pattern;
 use crate::decide::rules::redis::KeyPattern;
@@ -13,7 +16,63 @@ pub(super) struct Draft {
     pub(super) resource: String,
     /// The words of the shape, as the name of a rule.
     pub(super) name: String,
-    pub(super) ids: usize,
+    pub(super) width: Width,
+}
+
+/// Of two patterns that can take the same request, the narrower one is less.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) struct Width {
+    takes_rest: bool,
+    ids: usize,
+    fixed_bytes: Reverse<usize>,
+}
+
+/// Which ids follow each start of some paths.
+pub(super) struct IdsByPlace(HashMap<String, HashSet<String>>);
+
+impl IdsByPlace {
+    pub(super) fn of<'s>(shapes: impl Iterator<Item = &'s str>) -> IdsByPlace {
+        let mut by_place = HashMap::<_, HashSet<_>>::new();
+        for (place, piece) in shapes.flat_map(with_places) {
+            if !matches!(piece, Piece::Text(_)) {
+                by_place.entry(place).or_default().insert(piece.to_string());
+            }
+        }
+        IdsByPlace(by_place)
+    }
+
+    /// The shape for a path's rule. An id loses its type if others differ at its place, because a rule with a type refuses
+    /// them. A slash at the end goes too, because patterns ignore it.
+    pub(super) fn widen(&self, shape: &str) -> String {
+        let shape = shape
+            .strip_suffix('/')
+            .filter(|rest| !rest.is_empty())
+            .unwrap_or(shape);
+        let write = |(place, piece): (String, Piece)| match self.0.get(&place) {
+            Some(ids) if ids.len() > 1 => untyped(&piece).to_string(),
+            Some(_) | None => piece.to_string(),
+        };
+        with_places(shape).into_iter().map(write).collect()
+    }
+}
+
+/// Each piece, after the shape before it without types.
+fn with_places(shape: &str) -> Vec<(String, Piece)> {
+    let mut before = String::new();
+    let mut placed = Vec::new();
+    for piece in pieces(shape) {
+        let text = untyped(&piece).to_string();
+        placed.push((before.clone(), piece));
+        before += &text;
+    }
+    placed
+}
+
+fn untyped(piece: &Piece) -> Piece {
+    match piece {
+        Piece::Id(id) => Piece::Id(id.split_once(':').map_or(&**id, |(name, _)| name).into()),
+        other => other.clone(),
+    }
 }
 
 /// `None` if no pattern can take the path.
@@ -27,8 +86,7 @@ pub(super) fn for_path(shape: &str) -> Option<Draft> {
                 let segments: Vec<String> = text.split('/').map(fixed).collect();
                 pattern += &segments.join("/");
             }
-            Piece::Id(id) => pattern += &format!("{{{id}}}"),
-            Piece::Rest => pattern += "{*rest}",
+            Piece::Id(_) | Piece::Rest => pattern += &piece.to_string(),
         }
     }
     Pattern::parse(&pattern).ok()?;
@@ -40,7 +98,7 @@ pub(super) fn for_key(shape: &str) -> Option<Draft> {
     let all = pieces(shape);
     let write = |piece: &Piece| match piece {
         Piece::Text(text) => fixed(text),
-        Piece::Id(id) => format!("{{{id}}}"),
+        Piece::Id(_) => piece.to_string(),
         Piece::Rest => "*".into(),
     };
     let pattern: String = all.iter().map(write).collect();
@@ -77,20 +135,27 @@ fn draft(pattern: String, pieces: &[Piece]) -> Draft {
         pattern,
         resource: or_root(resource.join("/")),
         name: or_root(name_of(&words(pieces).join(" "))),
-        ids: pieces
-            .iter()
-            .filter(|piece| !matches!(piece, Piece::Text(_)))
-            .count(),
+        width: Width {
+            takes_rest: pieces.contains(&Piece::Rest),
+            ids: pieces
+                .iter()
+                .filter(|piece| matches!(piece, Piece::Id(_)))
+                .count(),
+            fixed_bytes: Reverse(texts(pieces).map(str::len).sum()),
+        },
     }
 }
 
-fn words(pieces: &[Piece]) -> Vec<String> {
-    let texts = pieces.iter().filter_map(|piece| match piece {
-        Piece::Text(text) => Some(text),
+fn texts(pieces: &[Piece]) -> impl Iterator<Item = &str> {
+    pieces.iter().filter_map(|piece| match piece {
+        Piece::Text(text) => Some(&**text),
         Piece::Id(_) | Piece::Rest => None,
-    });
-    let words =
-        texts.flat_map(|text| text.split(|character: char| !character.is_alphanumeric() && character != '-'));
+    })
+}
+
+fn words(pieces: &[Piece]) -> Vec<String> {
+    let words = texts(pieces)
+        .flat_map(|text| text.split(|character: char| !character.is_alphanumeric() && character != '-'));
     let words = words
         .map(|word| word.trim_matches('-'))
         .filter(|word| !word.is_empty());

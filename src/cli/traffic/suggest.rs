@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use super::pattern::{self, Draft, name_of};
+use super::pattern::{self, Draft, IdsByPlace, Width, name_of};
 use super::show::time_span;
 use crate::cli::text::{counted, escaped_in_quotes, plain};
 use crate::observe::recent::traffic::{ListenerTraffic, Subject, TrafficReport};
@@ -16,14 +16,14 @@ struct Suggestion {
     resource: String,
     /// What the gate can't know about it.
     doubt: Option<&'static str>,
-    /// The rules with fewer ids come first, so that an id doesn't take a fixed word.
-    ids: usize,
+    /// The narrower rules come first, so that an id doesn't take a fixed word.
+    width: Width,
 }
 
 /// What the writes of one rule have in common.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Target<'r> {
-    Path(&'r str),
+    Path(String),
     Key(&'r str),
     Command(&'r str),
     UndeclaredKeys,
@@ -71,7 +71,7 @@ fn for_listener(listener: &ListenerTraffic) -> Option<String> {
             ))),
         }
     }
-    rules.sort_by_key(|(suggestion, _)| suggestion.ids);
+    rules.sort_by_key(|(suggestion, _)| suggestion.width);
     lines.extend((!rules.is_empty()).then(|| "rules:".into()));
     let mut names: HashSet<String> = listener.rules.iter().cloned().collect();
     for (mut suggestion, writes) in rules {
@@ -84,17 +84,14 @@ fn for_listener(listener: &ListenerTraffic) -> Option<String> {
 
 fn unmatched_writes(listener: &ListenerTraffic) -> BTreeMap<Target<'_>, Writes<'_>> {
     let mut by_target = BTreeMap::<_, Writes<'_>>::new();
-    for kind in listener.kinds.iter().filter(|kind| kind.is_unmatched_write()) {
+    let kinds = listener.kinds.iter().filter(|kind| kind.is_unmatched_write());
+    let ids = IdsByPlace::of(kinds.clone().filter_map(|kind| match &kind.request {
+        Subject::Path { path, .. } => Some(&**path),
+        _ => None,
+    }));
+    for kind in kinds {
         let (target, verb) = match &kind.request {
-            // A pattern ignores a slash at the end.
-            Subject::Path { method, path } => (
-                Target::Path(
-                    path.strip_suffix('/')
-                        .filter(|rest| !rest.is_empty())
-                        .unwrap_or(path),
-                ),
-                Some(method),
-            ),
+            Subject::Path { method, path } => (Target::Path(ids.widen(path)), Some(method)),
             Subject::Key { command, key } => (Target::Key(key), Some(command)),
             Subject::Command {
                 command,
@@ -117,7 +114,7 @@ fn suggest(target: &Target<'_>) -> Option<Suggestion> {
         doubt: (!draft.resource.ends_with("{id}")).then_some(without_id),
         name: draft.name,
         resource: draft.resource,
-        ids: draft.ids,
+        width: draft.width,
     };
     let whole = |name: &str, matches, resource: &str, doubt| Suggestion {
         name: Some(name_of(name))
@@ -126,10 +123,10 @@ fn suggest(target: &Target<'_>) -> Option<Suggestion> {
         matches,
         resource: resource.into(),
         doubt: Some(doubt),
-        ids: 0,
+        width: Width::default(),
     };
     Some(match *target {
-        Target::Path(shape) => of_pattern("path", pattern::for_path(shape)?, NO_ID_IN_PATH),
+        Target::Path(ref shape) => of_pattern("path", pattern::for_path(shape)?, NO_ID_IN_PATH),
         Target::Key(shape) => of_pattern("keys", pattern::for_key(shape)?, NO_ID_IN_KEY),
         Target::Command(name) if pattern::is_command(name) => {
             whole(name, yaml! { commands: vec![name] }, "all-keys", NO_KEY)
@@ -191,7 +188,8 @@ impl Target<'_> {
     fn text(&self) -> &str {
         match self {
             Target::Database("") => "a login without a database",
-            Target::Path(text) | Target::Key(text) | Target::Command(text) | Target::Database(text) => text,
+            Target::Path(shape) => shape,
+            Target::Key(text) | Target::Command(text) | Target::Database(text) => text,
             Target::UndeclaredKeys => "a script",
         }
     }

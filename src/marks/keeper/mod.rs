@@ -241,6 +241,12 @@ impl Keeper {
         observed::see(&mut self.observed.lock(), asks, &keys)
     }
 
+    /// Forgets the marks of rules in observe mode.
+    pub(crate) fn forget_observed(&self) {
+        let _freed_without_the_lock =
+            std::mem::replace(&mut *self.observed.lock(), Recent::new(OBSERVED_MAX));
+    }
+
     /// How many resources have marks of rules in observe mode.
     #[must_use]
     pub fn observed(&self) -> usize {

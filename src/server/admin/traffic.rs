@@ -27,7 +27,7 @@ pub(super) async fn show(State(admin): State<Admin>) -> Result<Json<Assessment>,
     .await
 }
 
-/// `POST /api/v1/traffic/reset`.
+/// `POST /api/v1/traffic/reset`. The observed tokens go too, or one wrong token would make all later ones look stale.
 pub(super) async fn reset(State(admin): State<Admin>) -> Result<Json<Value>, Problem> {
     blocking(move || {
         admin
@@ -35,6 +35,7 @@ pub(super) async fn reset(State(admin): State<Admin>) -> Result<Json<Value>, Pro
             .load()
             .iter()
             .for_each(|(_, gate)| gate.reset_traffic());
+        admin.keeper().forget_observed();
         tracing::info!("an operator has begun a new report of the traffic");
         Json(json!({ "reset": true }))
     })

@@ -322,3 +322,16 @@ listeners:
         }
     }
 }
+
+#[test]
+fn a_gate_that_observes_a_database_without_rules_runs_beside_one_with_rules() {
+    for protocol in ["postgres", "mysql"] {
+        let with = |keys: &str| {
+            gate(&[format!(
+                "{{ name: db, protocol: {protocol}, bind: '127.0.0.1:1', upstream: {{ url: 'tcp://db:2' }}, mode: observe, {keys} }}"
+            )])
+        };
+        let rules = "rules: [{ name: all, resource: db, token: { user: true, pattern: '-(.+)' } }]";
+        assert!(agree(&with("rules: []"), &with(rules)), "{protocol}");
+    }
+}

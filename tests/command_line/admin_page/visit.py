@@ -207,7 +207,7 @@ def traffic_shows_its_kinds_when_empty_and_with_hundreds(page, stage):
     page.run("window.confirm = () => true")
     page.press("button", "Begin a new report")
     page.wait("document.querySelectorAll('tbody tr').length === 0")
-    page.see(".notice", "Not ready to enforce", "no rule has read a token in a write")
+    page.see(".notice", "Not ready to enforce", "no write with a valid token")
     page.see(".empty", "No request was observed", "watched")
     page.inspect("traffic-empty")
     stage.put(23, "/logs/7", 9)

@@ -71,8 +71,9 @@ fn obstacles(listener: &ListenerTraffic) -> Vec<String> {
         )
     };
     let mut obstacles: Vec<String> = by_reason.into_iter().map(refused).collect();
-    if listener.observes && !has_write_with_token(listener) {
-        obstacles.push("no rule has read a token in a write yet".into());
+    let is_admitted_write = |kind: &KindOfRequest| kind.write && kind.enforcing == Enforcing::Admit;
+    if listener.observes && !listener.kinds.iter().any(is_admitted_write) {
+        obstacles.push("no write with a valid token has come yet".into());
     }
     if listener.left_out > 0 {
         obstacles.push(format!(

@@ -2,7 +2,7 @@
 //!
 //! A shape has `{id}`, `{id2:int}` and so on for its ids, and may end with [`REST`]. A client's own braces are doubled.
 
-use std::fmt::Write as _;
+use std::fmt::{self, Write as _};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub(crate) enum IdForm {
 pub(crate) type IdForms = SmallVec<[IdForm; FORMS_MAX]>;
 
 /// A part of a shape.
-#[derive(PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum Piece {
     /// What the client has sent.
     Text(String),
@@ -34,6 +34,17 @@ pub(crate) enum Piece {
     Id(String),
     /// See [`REST`].
     Rest,
+}
+
+/// As a shape has it.
+impl fmt::Display for Piece {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Piece::Text(text) => f.write_str(&text.replace('{', "{{").replace('}', "}}")),
+            Piece::Id(id) => write!(f, "{{{id}}}"),
+            Piece::Rest => f.write_str(REST),
+        }
+    }
 }
 
 /// Takes a shape apart.

@@ -26,7 +26,7 @@ fn would_refuse(traffic: &Traffic, path: &str, reason: Reason, client: u32) {
 }
 
 fn report(gate: &str, traffic: &Traffic) -> TrafficReport {
-    let mut listener = ListenerTraffic::new("shop", "http", true, Duration::from_secs(1));
+    let mut listener = ListenerTraffic::new("shop", "http", false, Duration::from_secs(1));
     traffic.fill(&mut listener);
     TrafficReport {
         gates: [gate.to_owned()].into(),
