@@ -94,6 +94,9 @@ pub trait Protocol: Debug + Send + Sync + Sized + 'static {
     /// Whether a listener's backend can be several servers, of which [`Protocol::search`] finds the primary.
     #[doc(hidden)]
     const FAILS_OVER: bool = false;
+    /// Whether the rules see a session only when it begins, and not its requests.
+    #[doc(hidden)]
+    const JUDGES_SESSIONS_ONCE: bool = false;
     /// The keys of a listener.
     type Keys: Section;
     /// What is made of the keys.

@@ -1,6 +1,7 @@
 //! A gate's record of its traffic. Each refusal comes here on its way to the log.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use super::{Gate, Protocol};
 use crate::config::Listener;
@@ -24,6 +25,7 @@ pub(super) fn record_for<P: Protocol>(
     if let Some(old) = unchanged {
         return Arc::clone(&old.traffic);
     }
+    replaced.inspect(|old| old.note_start_of_report());
     let names = rules.terms().map(|rule| Arc::clone(&rule.name));
     Arc::new(Traffic::new(listener.mode(), names.collect()))
 }
@@ -42,6 +44,20 @@ impl<P: Protocol> Gate<P> {
         }
     }
 
+    pub(super) fn begin_new_report(&self) {
+        self.traffic.reset();
+        self.note_start_of_report();
+    }
+
+    /// A report misses the open sessions, if the rules see a session only when it begins.
+    fn note_start_of_report(&self) {
+        if P::JUDGES_SESSIONS_ONCE {
+            for session in self.phase.sessions.open() {
+                session.predates_report.store(true, Ordering::Relaxed);
+            }
+        }
+    }
+
     pub(super) fn traffic_report(&self) -> ListenerTraffic {
         let listener = &self.listener;
         let modes = P::rules(&self.settings).terms().map(|rule| rule.mode);
@@ -53,6 +69,11 @@ impl<P: Protocol> Gate<P> {
             listener.upstream.settle_after,
         );
         self.traffic.fill(&mut report);
+        let sessions = self.phase.sessions.open();
+        let older = sessions
+            .iter()
+            .filter(|session| session.predates_report.load(Ordering::Relaxed));
+        report.older_sessions = older.count();
         report
     }
 }

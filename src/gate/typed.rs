@@ -200,7 +200,7 @@ impl<P: Protocol> AnyGate for Gate<P> {
     }
 
     fn reset_traffic(&self) {
-        self.traffic.reset();
+        self.begin_new_report();
     }
 
     fn forget_primary(&self) -> Option<Result<(), String>> {

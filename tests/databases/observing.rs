@@ -16,10 +16,14 @@ fn a_draft_leads_from_no_rules_to_a_refused_late_write(db: &Database) {
     };
     let mut gate = setup.listener(OBSERVE).start(db.port);
     let mut early = db.login(gate.port).open();
-    early.run(&insert(1));
     let row = format!("database={} user=job - would refuse: unmatched-write", db.name);
     assert_shows(&gate, 1, &[&row]);
-    adopt_suggestions(&mut gate);
+    early.run(&insert(1));
+    let draft = adopt_suggestions(&mut gate);
+    assert!(
+        draft.contains(db.pick("match: { database:", "match: { user: job }")),
+        "{draft}"
+    );
     let port = gate.port;
     let with_token = |token: u64| {
         db.login(port)

@@ -5,6 +5,7 @@ mod http;
 mod redis;
 mod report;
 mod suggestions;
+mod tcp;
 
 use serde_json::Value;
 

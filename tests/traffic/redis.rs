@@ -121,3 +121,14 @@ fn an_observed_write_is_timed_also_in_a_transaction_but_no_wait_for_a_list() {
     client.replies(3);
     assert!(slowest() >= Some(1000), "{:?}", slowest());
 }
+
+#[test]
+fn a_blocked_pop_of_a_holder_goes_on_when_the_listener_enforces() {
+    let (server, mut gate) = redis::start_with(redis::setup(RULES).listener(OBSERVE));
+    let mut worker = Client::holder(&gate, 5);
+    worker.send("BLMOVE orders:1:todo orders:1:doing LEFT LEFT 0");
+    redis::until(|| server.client().ask("INFO clients").contains("blocked_clients:1"));
+    enforce(&mut gate);
+    Client::holder(&gate, 5).ask("RPUSH orders:1:todo job");
+    says(&worker.reply(), &["job"]);
+}

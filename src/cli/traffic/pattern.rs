@@ -106,6 +106,15 @@ pub(super) fn for_key(shape: &str) -> Option<Draft> {
     Some(draft(pattern, &all))
 }
 
+/// The pattern for a user's name. `None` if it has a `*` of its own.
+pub(super) fn for_user(shape: &str) -> Option<String> {
+    let write = |piece: Piece| match piece {
+        Piece::Text(text) => (!text.contains('*')).then_some(text),
+        Piece::Id(_) | Piece::Rest => Some("*".into()),
+    };
+    pieces(shape).into_iter().map(write).collect()
+}
+
 /// Whether a rule can list this text as a command.
 pub(super) fn is_command(text: &str) -> bool {
     let is_word = |word: &str| {

@@ -28,6 +28,7 @@ enum Target<'r> {
     Command(&'r str),
     UndeclaredKeys,
     Database(&'r str),
+    User(&'r str),
 }
 
 /// The writes with one target.
@@ -56,6 +57,9 @@ fn for_listener(listener: &ListenerTraffic) -> Option<String> {
         "For the listener {}, from the last {span}.",
         listener.name
     ))];
+    if listener.protocol == "redis" {
+        lines.push(comment(SEVERAL_KEYS));
+    }
     if listener.left_out > 0 {
         lines.push(comment(
             "The report is full, so some kinds may be missing. Ask again after you have added these rules.",
@@ -98,6 +102,8 @@ fn unmatched_writes(listener: &ListenerTraffic) -> BTreeMap<Target<'_>, Writes<'
                 undeclared_keys: true,
             } => (Target::UndeclaredKeys, Some(command)),
             Subject::Command { command, .. } => (Target::Command(command), None),
+            // A session of MySQL needs no database, and can write to any.
+            Subject::Login { user, .. } if listener.protocol == "mysql" => (Target::User(user), None),
             Subject::Login { database, .. } => (Target::Database(database), None),
             Subject::Other => continue,
         };
@@ -111,7 +117,11 @@ fn unmatched_writes(listener: &ListenerTraffic) -> BTreeMap<Target<'_>, Writes<'
 fn suggest(target: &Target<'_>) -> Option<Suggestion> {
     let of_pattern = |key, draft: Draft, without_id| Suggestion {
         matches: Yaml::Map(Vec::new()).with(key, draft.pattern),
-        doubt: (!draft.resource.ends_with("{id}")).then_some(without_id),
+        doubt: match draft.resource.strip_suffix("{id}") {
+            Some("") => Some(BEGINS_WITH_ID),
+            Some(_) => None,
+            None => Some(without_id),
+        },
         name: draft.name,
         resource: draft.resource,
         width: draft.width,
@@ -134,6 +144,10 @@ fn suggest(target: &Target<'_>) -> Option<Suggestion> {
         Target::UndeclaredKeys => whole("scripts", yaml! { undeclared_keys: "true" }, "all-keys", NO_KEY),
         Target::Database(name) if !name.is_empty() && !name.contains('*') && plain(name) == name => {
             whole(name, yaml! { database: name }, "{database}", WHOLE_DATABASE)
+        }
+        Target::User(shape) => {
+            let pattern = pattern::for_user(shape)?;
+            whole(&pattern, yaml! { user: &*pattern }, "mysql", WHOLE_SERVER)
         }
         Target::Command(_) | Target::Database(_) => return None,
     })
@@ -187,9 +201,9 @@ fn comment(text: &str) -> String {
 impl Target<'_> {
     fn text(&self) -> &str {
         match self {
-            Target::Database("") => "a login without a database",
+            Target::Key("") => "the empty key",
             Target::Path(shape) => shape,
-            Target::Key(text) | Target::Command(text) | Target::Database(text) => text,
+            Target::Key(text) | Target::Command(text) | Target::Database(text) | Target::User(text) => text,
             Target::UndeclaredKeys => "a script",
         }
     }
@@ -207,3 +221,7 @@ const NO_KEY: &str =
     "It names no key, so it could change the data of other rules. If no client needs it, use action: deny.";
 const WHOLE_DATABASE: &str =
     "This fences the whole database. For a pool of connections, add scope: transaction.";
+const WHOLE_SERVER: &str =
+    "Each user gets the same resource here. Only a user with rights for other data may have its own.";
+const BEGINS_WITH_ID: &str = "The pattern begins with an id, so it can take other data too.";
+const SEVERAL_KEYS: &str = "Of a command's keys, only the first without a rule is known. Ask again after you have added these rules.";

@@ -43,6 +43,7 @@ type Gate = gate::Gate<Tcp>;
 impl Protocol for Tcp {
     const WORD: &'static str = "tcp";
     const ABOUT: &'static str = "Clients speak any protocol over TCP. The session as a whole is fenced.";
+    const JUDGES_SESSIONS_ONCE: bool = true;
     type Keys = TcpKeys;
     type Settings = Settings;
     type Rules = TcpRule;

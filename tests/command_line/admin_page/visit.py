@@ -208,7 +208,7 @@ def traffic_shows_its_kinds_when_empty_and_with_hundreds(page, stage):
     page.press("button", "Begin a new report")
     page.wait("document.querySelectorAll('tbody tr').length === 0")
     page.see(".notice", "Not ready to enforce", "no write with a valid token")
-    page.see(".empty", "No request was observed", "watched")
+    page.see(".empty", "no request was observed", "watched")
     page.inspect("traffic-empty")
     stage.put(23, "/logs/7", 9)
     stage.put(23, "/logs/batch", 9)
@@ -218,6 +218,7 @@ def traffic_shows_its_kinds_when_empty_and_with_hundreds(page, stage):
     assert stage.status("watched", "PUT", "/<img%20src=x>/" + "long-name-" * 6) == 204
     page.see("p", "The first 50 of 501 rows")
     page.see(".notice", "watched: enforcing refuses 501 requests (unmatched-write)")
+    page.see("h1", then="found.focus()")
     page.inspect("traffic")
     page.press("a", "Show all")
     page.wait("document.querySelectorAll('tbody tr').length === 502")

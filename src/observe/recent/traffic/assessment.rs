@@ -75,6 +75,12 @@ fn obstacles(listener: &ListenerTraffic) -> Vec<String> {
     if listener.observes && !listener.kinds.iter().any(is_admitted_write) {
         obstacles.push("no write with a valid token has come yet".into());
     }
+    if listener.observes && listener.older_sessions > 0 {
+        obstacles.push(format!(
+            "the report lacks the open sessions that are older than it ({}); let their clients connect again",
+            listener.older_sessions
+        ));
+    }
     if listener.left_out > 0 {
         obstacles.push(format!(
             "{} did not fit into the report's {KINDS_MAX} kinds; add rules, because the paths or keys of a rule count as one kind",

@@ -35,6 +35,8 @@ pub struct ListenerTraffic {
     pub(crate) slowest_write_ms: Option<u64>,
     /// The requests whose kinds have not fitted.
     pub(crate) left_out: u64,
+    /// The open sessions that the rules have only seen before the report began.
+    pub(crate) older_sessions: usize,
     /// Those that stand in the way of enforcing come first.
     pub(crate) kinds: Vec<KindOfRequest>,
     pub(super) resources: Vec<SimilarNames>,
@@ -109,6 +111,7 @@ impl ListenerTraffic {
             settle_after_ms: u64::try_from(settle_after.as_millis()).unwrap_or(u64::MAX),
             slowest_write_ms: None,
             left_out: 0,
+            older_sessions: 0,
             kinds: Vec::new(),
             resources: Vec::new(),
         }
@@ -121,6 +124,7 @@ impl ListenerTraffic {
         self.settle_after_ms = self.settle_after_ms.min(other.settle_after_ms);
         self.slowest_write_ms = self.slowest_write_ms.max(other.slowest_write_ms);
         self.left_out = self.left_out.saturating_add(other.left_out);
+        self.older_sessions = self.older_sessions.saturating_add(other.older_sessions);
         self.kinds.extend(other.kinds);
         self.resources.extend(other.resources);
         self.merge_equal_entries();

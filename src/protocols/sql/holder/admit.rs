@@ -4,6 +4,7 @@ use std::pin::pin;
 
 use super::Holder;
 use super::record::FirstRecord;
+use crate::base::Reason;
 use crate::decide::rules::verdict::Verdict;
 use crate::gate::admission::open::enter_open;
 use crate::gate::admission::{self, Entrance};
@@ -90,6 +91,14 @@ impl<'k, D: Dialect> Holder<'k, D> {
             }
         };
         Ok(entered.flight)
+    }
+
+    /// Reports a login that enforcing would refuse. Without this, only its first statement would be reported.
+    pub(crate) fn observe_login_without_token(&self) {
+        let objection = self.claims.objection().filter(|_| !self.has_token());
+        if objection.is_some_and(|objection| objection.reason() != Reason::MissingToken) {
+            self.observe();
+        }
     }
 
     /// Counts a statement that is observed or unmatched, and reports it if enforcing would refuse it.

@@ -132,6 +132,7 @@ async fn open(
     {
         return Err(refusal.into());
     }
+    holder.observe_login_without_token();
     check_login(holder, set::RESERVED)?;
     // A pooler in front of the server refuses options that it doesn't know.
     for (name, _) in &holder.login().settings {

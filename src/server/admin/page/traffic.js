@@ -47,11 +47,13 @@ function verdict({ ready, obstacles }) {
 const withCommands = (text) => text.split("`").map((part, at) => (at % 2 === 1 ? code(part) : part));
 
 const isBusy = (listener) => listener.kinds.length > 0 || listener.slowest_write_ms !== null;
-const lookedFor = ({ seconds }) => (seconds < 2 ? `${seconds} s` : duration(seconds * 1000));
+const timeSpan = (seconds) => (seconds < 2 ? `${seconds} s` : duration(seconds * 1000));
 
 function idleListeners(listeners) {
-  const names = listeners.map((listener, at) => [at > 0 && ", ", code(listener.name), ` (in ${lookedFor(listener)})`]);
-  return listeners.length > 0 && empty("No request was observed, refused or left unmatched at ", names, ".");
+  const names = listeners.map((listener, at) => [at > 0 && ", ", code(listener.name)]);
+  const seconds = Math.min(...listeners.map((listener) => listener.seconds));
+  return listeners.length > 0 &&
+    empty(`In the last ${timeSpan(seconds)}, no request was observed, refused or left unmatched at `, names, ".");
 }
 
 function listenerSection(listener, query) {
@@ -61,7 +63,7 @@ function listenerSection(listener, query) {
   const shown = "all" in query ? found : found.slice(0, ROWS_MAX);
   const slowest = listener.slowest_write_ms === null ? "none was timed" : duration(listener.slowest_write_ms);
   return section(`Listener ${listener.name}`,
-    hint(`In the last ${lookedFor(listener)}: ${counted(listener.kinds.length, "kind")}. `,
+    hint(`In the last ${timeSpan(listener.seconds)}: ${counted(listener.kinds.length, "kind")}. `,
       `Slowest write: ${slowest}; `, code("settle_after"), `: ${duration(listener.settle_after_ms)}.`),
     shown.length < found.length &&
       hint(`The first ${shown.length} of ${number(found.length)} rows are shown. `, link("traffic", { ...query, all: "" }, "Show all")),

@@ -111,7 +111,8 @@ impl<'a> Relay<'a> {
             None if self.last.pop_with_token().is_some() => {
                 !self.env.gate.phase.is_closed() && self.env.is_renamed()
             }
-            None => self.last.pop.is_some() && !has_token,
+            // A pop with a token that was not compared, as under `mode: observe`, is judged by the new rules too.
+            None => self.last.pop.is_some() && (!has_token || !self.env.gate.phase.is_closed()),
         };
         if goes_on {
             if reply.muted {
