@@ -379,9 +379,9 @@ impl<P: Protocol> Gate<P> {
     /// The store has worked on so many fenced writes for this time, and could not give proof for them.
     #[inline]
     pub(crate) fn check_duration(&self, writes: u64, took: Duration, client: IpAddr) {
-        self.traffic.note_write_time(took);
         let settle_after = self.listener.upstream.settle_after;
         if took > settle_after {
+            self.traffic.note_write_time(took);
             self.decisions(None)
                 .warnings
                 .slow_writes(writes, took, settle_after, client);

@@ -129,8 +129,8 @@ impl Settings {
     /// Why an enforcing listener refuses a request before it asks any rule.
     #[inline]
     pub(super) fn flaw_of(&self, head: &RequestHead<'_, '_>) -> Option<(Reason, &'static str)> {
-        if let Some(detail) = head.flaw {
-            return Some((Reason::BadRequest, detail));
+        if let Some(flaw) = head.flaw {
+            return Some((Reason::BadRequest, flaw.error().detail));
         }
         if head.wants_upgrade && self.keys.upgrades == Upgrades::Refuse {
             return Some((Reason::UpgradeRefused, "an upgraded connection can't be fenced"));

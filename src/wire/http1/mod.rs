@@ -10,6 +10,7 @@
 
 mod body;
 mod fields;
+mod flaw;
 mod head;
 mod loose_lines;
 mod repair;
@@ -21,10 +22,11 @@ mod tests;
 mod write;
 
 pub use body::{BodyError, BodyReader, Piece, check_trailers, trailer_fields};
+pub(crate) use flaw::Flaws;
 pub use head::{HeaderStorage, find_head_end};
 pub use httparse::Header;
 pub(crate) use repair::repair_response_head;
-pub(crate) use request::{Flaws, parse_request_with};
+pub(crate) use request::parse_request_with;
 pub use request::{RequestHead, parse_request};
 pub use response::{ResponseError, ResponseHead, parse_response};
 pub use write::{

@@ -4,8 +4,9 @@
 use httparse::{Header, Request, Status};
 
 use super::fields::{Found, Side, bad, read_fields};
+use super::flaw::{Flaw, Flaws, NOT_SERVED};
 use super::head::{HeaderStorage, blank_lines, ends_lines_with_crlf};
-use super::target::{check_characters, read_host, read_target, same_place};
+use super::target::{read_host, read_target, same_place};
 use super::{Framing, HeadError, Version};
 
 /// A request's head. Names, values and target are the bytes as they came.
@@ -32,7 +33,7 @@ pub struct RequestHead<'h, 'b> {
     /// The client authenticates the connection as a whole (NTLM, Negotiate).
     pub connection_auth: bool,
     /// Why [`parse_request`] would have refused it.
-    pub(crate) flaw: Option<&'static str>,
+    pub(crate) flaw: Option<Flaw>,
     pub(super) raw: &'b [u8],
     pub(super) found: Found<'b>,
 }
@@ -57,25 +58,12 @@ pub fn parse_request<'h, 'b>(
     parse_request_with(head, storage, Flaws::Refused)
 }
 
-/// What happens to a head that the gate doesn't serve, although it is clear where its request ends.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Flaws {
-    Refused,
-    /// See [`RequestHead::flaw`].
-    Noted,
-}
-
 /// [`parse_request`], which may let a flaw pass.
 pub(crate) fn parse_request_with<'h, 'b>(
     head: &'b [u8],
     storage: &'h mut HeaderStorage<'b>,
     flaws: Flaws,
 ) -> Result<RequestHead<'h, 'b>, HeadError> {
-    let mut flaw = None;
-    let mut note = |error: HeadError| match flaws {
-        Flaws::Refused => Err(error),
-        Flaws::Noted => Ok(_ = flaw.get_or_insert(error.detail)),
-    };
     let raw = &head[blank_lines(head)..];
     if matches!(raw.first(), Some(b'\r' | b'\n')) {
         return Err(bad("blank lines instead of a request line"));
@@ -96,20 +84,17 @@ pub(crate) fn parse_request_with<'h, 'b>(
     if method.eq_ignore_ascii_case("CONNECT") {
         return Err(NOT_SERVED);
     }
-    // It sends credentials back.
-    if method.eq_ignore_ascii_case("TRACE") {
-        note(NOT_SERVED)?;
-    }
-    if let Err(detail) = check_characters(path) {
-        note(bad(detail))?;
-    }
+    let mut flaw = flaws.check(Flaw::of_line(method, path))?;
     let version = if minor == 0 { Version::V10 } else { Version::V11 };
     let target = read_target(method, path).map_err(bad)?;
     let found = read_fields(raw, fields, Side::Request, version)?;
     let host = match (found.host, version) {
         (Some(host), _) => host,
         (None, Version::V10) => target.authority.map_or("", |(authority, _)| authority),
-        (None, Version::V11) => note(bad("no Host")).map(|()| "")?,
+        (None, Version::V11) => {
+            flaw = flaws.check(flaw.or(Some(Flaw::NoHost)))?;
+            ""
+        }
     };
     if let Some((authority, port)) = target.authority {
         read_host(authority.as_bytes()).map_err(bad)?;
@@ -157,8 +142,3 @@ fn names_other_version(raw: &[u8]) -> bool {
         _ => false,
     }
 }
-
-const NOT_SERVED: HeadError = HeadError {
-    status: 501,
-    detail: "CONNECT and TRACE are not served",
-};

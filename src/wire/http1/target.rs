@@ -10,18 +10,6 @@ pub(super) struct Target<'b> {
     pub authority: Option<(&'b str, &'static str)>,
 }
 
-/// Refuses characters that no request target may have.
-pub(super) fn check_characters(target: &str) -> Result<(), &'static str> {
-    // The token parser lets no space, no control byte and no DEL through.
-    if !target.is_ascii() {
-        return Err("the request target holds a byte that is not visible ASCII");
-    }
-    if memchr::memchr(b'#', target.as_bytes()).is_some() {
-        return Err("the request target has a fragment");
-    }
-    Ok(())
-}
-
 /// Takes a request target apart.
 pub(super) fn read_target<'b>(method: &str, target: &'b str) -> Result<Target<'b>, &'static str> {
     if target == "*" && method != "OPTIONS" {

@@ -13,7 +13,7 @@ use std::hash::BuildHasher;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use foldhash::quality::RandomState;
 use parking_lot::Mutex;
@@ -24,7 +24,6 @@ use self::report::SimilarNames;
 pub(crate) use self::report::{Enforcing, KindOfRequest, ListenerTraffic, TrafficReport};
 use super::fair::{FairMap, Share};
 use crate::base::Reason;
-use crate::base::clock::wall_ms;
 use crate::base::per_thread::PerThread;
 use crate::base::time::rfc3339;
 use crate::decide::rules::Mode;
@@ -99,7 +98,7 @@ struct Counted {
     kind: Kind<'static>,
     count: u64,
     last_client: IpAddr,
-    last_ms: u64,
+    last_at: SystemTime,
 }
 
 impl Traffic {
@@ -156,7 +155,7 @@ impl Traffic {
 
     fn count(&self, kind: Kind<'_>, client: IpAddr) {
         let key = self.hasher.hash_one(&kind);
-        let now_ms = wall_ms();
+        let now = SystemTime::now();
         let table = &mut *self.tables.mine().lock();
         let counted = match table.kinds.get_unless_full(key) {
             Some(counted) => counted,
@@ -173,7 +172,7 @@ impl Traffic {
         };
         counted.count += 1;
         counted.last_client = client;
-        counted.last_ms = now_ms;
+        counted.last_at = now;
     }
 
     /// Keeps some names of the resources that rules observe in a request.
@@ -193,7 +192,7 @@ impl Traffic {
     }
 
     /// The store has worked on a write for so long.
-    #[inline]
+    #[inline(never)]
     pub(crate) fn note_write_time(&self, took: Duration) {
         let seconds_ms = took.as_secs().saturating_mul(1000);
         let ms = seconds_ms.saturating_add(took.subsec_nanos().div_ceil(1_000_000).into());
@@ -229,15 +228,9 @@ impl Traffic {
         report.merge_equal_entries();
     }
 
-    fn show(
-        &self,
-        Counted {
-            kind,
-            count,
-            last_client,
-            last_ms,
-        }: Counted,
-    ) -> KindOfRequest {
+    fn show(&self, counted: Counted) -> KindOfRequest {
+        let kind = counted.kind;
+        let since_1970 = counted.last_at.duration_since(UNIX_EPOCH).unwrap_or_default();
         let (enforcing, reason) = match kind.outcome {
             Outcome::Forwarded if kind.has_token => (Enforcing::Admit, None),
             Outcome::Forwarded => (Enforcing::Pass, None),
@@ -251,9 +244,9 @@ impl Traffic {
             enforcing,
             reason: reason.map(|reason| reason.as_str().to_owned()),
             forwarded: !matches!(kind.outcome, Outcome::Refused(_)),
-            count,
-            last_client,
-            last_at: rfc3339(last_ms),
+            count: counted.count,
+            last_client: counted.last_client,
+            last_at: rfc3339(u64::try_from(since_1970.as_millis()).unwrap_or_default()),
         }
     }
 }
@@ -277,7 +270,7 @@ impl Counted {
             },
             count: 0,
             last_client: client,
-            last_ms: 0,
+            last_at: UNIX_EPOCH,
         }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A shape has `{id}`, `{id2:int}` and so on for its ids, and may end with [`REST`]. A client's own braces are doubled.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -82,9 +82,8 @@ pub(crate) fn of_path(path: &str) -> String {
 
 /// The shape of all paths below the first segment of this one.
 pub(crate) fn of_folder(name: &str) -> String {
-    let mut shape = String::from("/");
-    push_text(&mut shape, &name[..name.floor_char_boundary(SEGMENT_BYTES_MAX)]);
-    format!("{shape}/{REST}")
+    let name = Piece::Text(name[..name.floor_char_boundary(SEGMENT_BYTES_MAX)].into());
+    format!("/{name}/{REST}")
 }
 
 /// The shape of a key, or of another name. Its ids have no types, because patterns of keys have none.
@@ -100,62 +99,78 @@ pub(super) fn forms_in(name: &str) -> IdForms {
 }
 
 fn shape(text: &[u8], separator: u8) -> String {
-    let mut shape = String::with_capacity(SHAPE_BYTES_MAX);
+    let mut shape = Vec::with_capacity(SHAPE_BYTES_MAX);
     let mut ids = 0;
     for (index, segment) in text.split(|byte| *byte == separator).enumerate() {
         if index > 0 {
-            shape.push(separator.into());
+            shape.push(separator);
         }
         if shape.len() > SHAPE_BYTES_MAX {
-            return shape + REST;
+            shape.extend_from_slice(REST.as_bytes());
+            break;
         }
-        let readable = str::from_utf8(segment).ok().filter(|text| is_readable(text));
-        let (before, form, after) = match readable.map(|text| (text, find_id(segment))) {
-            Some((text, None)) => (text, None, ""),
-            Some((text, Some((place, form)))) => (&text[..place.start], Some(form), &text[place.end..]),
-            None => ("", Some(IdForm::Other), ""),
+        let Some((place, form)) = find_id(segment) else {
+            push_text(&mut shape, segment);
+            continue;
         };
-        push_text(&mut shape, before);
-        if let Some(form) = form {
-            ids += 1;
-            push_id(
-                &mut shape,
-                ids,
-                if separator == b'/' { form } else { IdForm::Other },
-            );
-        }
-        push_text(&mut shape, after);
+        ids += 1;
+        push_text(&mut shape, &segment[..place.start]);
+        push_id(
+            &mut shape,
+            ids,
+            if separator == b'/' { form } else { IdForm::Other },
+        );
+        push_text(&mut shape, &segment[place.end..]);
     }
-    shape
+    String::from_utf8(shape).expect("a segment that is no text counts as an id")
 }
 
-fn is_readable(segment: &str) -> bool {
-    segment.len() <= SEGMENT_BYTES_MAX && !segment.bytes().any(|byte| byte.is_ascii_control())
-}
-
-fn push_text(shape: &mut String, text: &str) {
-    for character in text.chars() {
-        shape.push(character);
-        if matches!(character, '{' | '}') {
-            shape.push(character);
+fn push_text(shape: &mut Vec<u8>, text: &[u8]) {
+    for byte in text {
+        shape.push(*byte);
+        if matches!(byte, b'{' | b'}') {
+            shape.push(*byte);
         }
     }
 }
 
-fn push_id(shape: &mut String, number: usize, form: IdForm) {
-    shape.push_str("{id");
+fn push_id(shape: &mut Vec<u8>, number: usize, form: IdForm) {
+    shape.extend_from_slice(b"{id");
     if number > 1 {
-        let _never_fails = write!(shape, "{number}");
+        shape.extend_from_slice(number.to_string().as_bytes());
     }
-    shape.push_str(match form {
-        IdForm::Int | IdForm::PaddedInt => ":int}",
-        IdForm::Uuid | IdForm::CapitalUuid => ":uuid}",
-        IdForm::Other => "}",
+    shape.extend_from_slice(match form {
+        IdForm::Int | IdForm::PaddedInt => b":int}",
+        IdForm::Uuid | IdForm::CapitalUuid => b":uuid}",
+        IdForm::Other => b"}",
     });
 }
 
-/// Where a segment has an id. Several ids count as one, together with the text between them.
+/// Where a segment has an id. A segment that is long or no text counts as one.
+#[inline]
 fn find_id(segment: &[u8]) -> Option<(Range<usize>, IdForm)> {
+    let whole = |form| Some((0..segment.len(), form));
+    match segment {
+        _ if segment.len() > SEGMENT_BYTES_MAX => whole(IdForm::Other),
+        // Most segments are one of these two.
+        _ if segment.iter().all(u8::is_ascii_lowercase) => None,
+        _ if segment.iter().all(u8::is_ascii_digit) => whole(form_of_number(segment)),
+        _ if str::from_utf8(segment).is_err() || segment.iter().any(u8::is_ascii_control) => {
+            whole(IdForm::Other)
+        }
+        _ => find_in_words(segment),
+    }
+}
+
+fn form_of_number(digits: &[u8]) -> IdForm {
+    match digits {
+        [b'0', _, ..] => IdForm::PaddedInt,
+        _ => IdForm::Int,
+    }
+}
+
+/// Several ids count as one, together with the text between them.
+fn find_in_words(segment: &[u8]) -> Option<(Range<usize>, IdForm)> {
     let mut found: Option<(Range<usize>, IdForm)> = None;
     let mut at = 0;
     while at < segment.len() {
@@ -205,11 +220,10 @@ fn read_word(text: &[u8]) -> (usize, Option<IdForm>) {
             .filter(|number| !number.is_empty())
             .count()
     };
-    let form = match word {
-        [b'0', _, ..] if digits == len => Some(IdForm::PaddedInt),
-        _ if digits == len => Some(IdForm::Int),
-        _ if digits >= 4 || digits > 0 && (len >= 20 || len >= 7 && numbers() > 1) => Some(IdForm::Other),
-        _ => None,
+    let is_random = digits >= 4 || digits > 0 && (len >= 20 || len >= 7 && numbers() > 1);
+    let form = match digits == len {
+        true => Some(form_of_number(word)),
+        false => is_random.then_some(IdForm::Other),
     };
     (len, form)
 }

@@ -15,7 +15,7 @@ use super::resource::Resource;
 use super::used::Used;
 use crate::decide::rules::redis::{Act, Key, Notes, Precedent, Table, Touched, Usual};
 use crate::decide::rules::verdict::{Claims, Merged, Verdict};
-use crate::gate::admission;
+use crate::gate::admission::{self, open::observe_open};
 use crate::marks::keeper::Flight;
 use crate::observe::Decision;
 use crate::protocols::redis::classify::Kind;
@@ -226,8 +226,8 @@ impl<const IS_LONG: bool> Batch<'_, '_, IS_LONG> {
                     self.shared = Some(Shared::Free);
                 }
             }
-            // Refusals have to be logged, also those of a rule that only observes.
-            Verdict::Refuse(_) | Verdict::Observe => return None,
+            Verdict::Observe => self.observe(claims, write, place)?,
+            Verdict::Refuse(_) => return None,
             Verdict::Compare if claims.is_observed() || write && place.end > self.write_limit => return None,
             Verdict::Compare if claims.all().len() == 1 => self.admit_one(claims.get(0)?, write, place)?,
             Verdict::Compare => {
@@ -241,6 +241,23 @@ impl<const IS_LONG: bool> Batch<'_, '_, IS_LONG> {
                 self.shared = None;
             }
         }
+        Some(())
+    }
+
+    /// Lets an observed command through, unless enforcing would refuse it: that has to be logged.
+    #[inline(never)]
+    fn observe(&mut self, claims: &Claims, write: bool, place: Range<u64>) -> Option<()> {
+        let Env { gate, keeper, .. } = *self.env;
+        let rule = claims.observers().next()?.rule;
+        if self.profile.wants_fencing || !observe_open(keeper, claims, gate.decisions(rule)) {
+            return None;
+        }
+        self.used.note_all(claims, &self.profile.identity);
+        gate.traffic.note_resources(claims);
+        self.pending
+            .push(ReplyKind::Plain, Flight::unfenced(), place)
+            .is_timed = write;
+        self.shared = None;
         Some(())
     }
 

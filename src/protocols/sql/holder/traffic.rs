@@ -1,5 +1,7 @@
 //! Counts a session's statements for `fencegate traffic`.
 
+use std::time::Duration;
+
 use super::Holder;
 use crate::decide::rules::verdict::Verdict;
 use crate::observe::recent::traffic::{Subject, shape};
@@ -24,8 +26,16 @@ impl<D: Dialect> Holder<'_, D> {
         );
     }
 
+    /// The server has worked on a counted statement for so long.
+    #[inline(never)]
+    pub(in crate::protocols::sql) fn note_write_time(&self, took: Duration) {
+        if self.may_write() {
+            self.gate().traffic.note_write_time(took);
+        }
+    }
+
     /// The gate takes each statement for a write, unless the session is read-only or would be.
-    pub(in crate::protocols::sql) fn may_write(&self) -> bool {
+    fn may_write(&self) -> bool {
         self.rule().is_none() || self.is_per_transaction() || self.claims.verdict() != Verdict::Pass
     }
 

@@ -111,11 +111,10 @@ impl<D: Dialect> Holder<'_, D> {
             return;
         };
         let gate = self.gate();
-        if self.may_write() {
-            gate.traffic.note_write_time(took);
-        }
-        let is_slow = took > gate.listener.upstream.settle_after && !self.is_counted();
-        if is_slow && (!self.can_be_found() || self.gap().is_some()) {
+        if self.is_counted() {
+            self.note_write_time(took);
+        } else if took > gate.listener.upstream.settle_after && (!self.can_be_found() || self.gap().is_some())
+        {
             gate.check_duration(1, took, self.origin.client());
         }
     }

@@ -7,8 +7,26 @@ import {
   small, strong, table, toast,
 } from "./parts.js";
 
+/** @typedef {Record<string, string>} Query */
+/**
+ * @typedef {object} Kind
+ * @property {Record<string, string> | null} request
+ * @property {string | null} rule
+ * @property {boolean} write
+ * @property {boolean} token
+ * @property {"admit" | "pass" | "refuse"} enforcing
+ * @property {string | null} reason
+ * @property {boolean} forwarded
+ * @property {number} count
+ * @property {string} last_client
+ * @property {string} last_at
+ */
+/** @typedef {{ name: string, seconds: number, settle_after_ms: number, slowest_write_ms: number | null, kinds: Kind[] }} Listener */
+/** @typedef {{ ready: boolean, obstacles: string[], warnings: string[], unjudged: string[], listeners: Listener[] }} Report */
+
 const ROWS_MAX = 50;
 
+/** @param {Query} query */
 export function trafficScreen(query) {
   return {
     title: "Traffic",
@@ -21,7 +39,9 @@ export function trafficScreen(query) {
   };
 }
 
+/** @param {Query} query */
 async function loadTraffic(query) {
+  /** @type {Report} */
   const report = await get("traffic");
   return [
     verdict(report),
@@ -34,6 +54,7 @@ async function loadTraffic(query) {
   ];
 }
 
+/** @param {Report} report */
 function verdict({ ready, obstacles }) {
   if (ready) {
     return notice("good", strong("Ready to enforce."),
@@ -43,12 +64,15 @@ function verdict({ ready, obstacles }) {
     el("ul", {}, obstacles.map((text) => el("li", {}, withCommands(text)))));
 }
 
-/** The gate puts commands between backticks. */
+/** The gate puts commands between backticks. @param {string} text */
 const withCommands = (text) => text.split("`").map((part, at) => (at % 2 === 1 ? code(part) : part));
 
+/** @param {Listener} listener */
 const isBusy = (listener) => listener.kinds.length > 0 || listener.slowest_write_ms !== null;
+/** @param {number} seconds */
 const timeSpan = (seconds) => (seconds < 2 ? `${seconds} s` : duration(seconds * 1000));
 
+/** @param {Listener[]} listeners */
 function idleListeners(listeners) {
   const names = listeners.map((listener, at) => [at > 0 && ", ", code(listener.name)]);
   const seconds = Math.min(...listeners.map((listener) => listener.seconds));
@@ -56,6 +80,7 @@ function idleListeners(listeners) {
     empty(`In the last ${timeSpan(seconds)}, no request was observed, refused or left unmatched at `, names, ".");
 }
 
+/** @param {Listener} listener @param {Query} query */
 function listenerSection(listener, query) {
   const search = query.search?.toLowerCase() ?? "";
   const found = listener.kinds.filter((kind) =>
@@ -71,23 +96,29 @@ function listenerSection(listener, query) {
       empty(search ? "No kind of request fits this search." : "No request was observed, refused or left unmatched."));
 }
 
+/** @param {Listener} listener @param {Kind[]} kinds */
 function kindsTable(listener, kinds) {
+  /** @param {Kind} kind */
   const keyOf = (kind) => JSON.stringify([kind.request, kind.rule, kind.write, kind.token, kind.reason, kind.forwarded]);
-  return el("div", { class: "traffic" }, table(`Traffic of ${listener.name}`, kinds, keyOf, [
+  /** @type {[string, (kind: Kind) => unknown, string?][]} */
+  const columns = [
     ["Request", (kind) => (requestText(kind) ? code(requestText(kind)) : "A connection")],
     ["Count", (kind) => number(kind.count), "number"],
     ["Rule", (kind) => (kind.rule === null ? "No rule" : code(kind.rule))],
     ["Enforcing", (kind) => enforcing(kind, listener)],
     ["Last client", (kind) => [code(kind.last_client), small(ago(kind.last_at))]],
-  ]));
+  ];
+  return el("div", { class: "traffic" }, table(`Traffic of ${listener.name}`, kinds, keyOf, columns));
 }
 
+/** @param {Kind} kind */
 function requestText({ request }) {
   if (request === null) return "";
   if ("database" in request) return `database=${request.database} user=${request.user}`;
   return [request.method ?? request.command, request.path ?? request.key].filter(Boolean).join(" ");
 }
 
+/** @param {Kind} kind @param {Listener} listener */
 function enforcing({ enforcing, reason, forwarded, write, rule }, listener) {
   if (enforcing === "admit") return badge("good", "admits its token");
   if (enforcing === "pass") return write ? badge("warn", "passes without a fence") : badge("plain", "passes as a read");
