@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 
 use super::{OBSERVE, ORDERS, assert_shows, enforce, observing, reasons};
 use crate::harness::gate::{
-    Conn, Front, Gate, OK, PATIENCE, RawBackend, Setup, ask, h2, put, read_head, start_with,
+    Conn, Front, Gate, OK, PATIENCE, RawBackend, Setup, api, ask, h2, put, read_head, start_with,
 };
 
 const RULES: &str = r#"
@@ -261,4 +261,14 @@ fn explain_and_a_claim_say_that_the_listener_only_observes() {
     let claim = ask("HEAD", "/login").field("Fencegate-Claim", "POST").bytes();
     let reply = Conn::open(gate.port).send(claim).reply_to_head();
     assert_eq!(reply.field("fencegate-mode"), Some("observe"));
+}
+
+#[test]
+fn an_unmatched_write_counts_as_observed_and_unfenced() {
+    let (_store, gate) = start_with(observing(ORDERS));
+    gate.send(ask("POST", "/login")).is_ok();
+    let labels = [r#"rule="""#, r#"mode="observe""#];
+    assert_eq!(gate.metric("fencegate_requests_total", &labels), 1.0);
+    assert_eq!(gate.metric("fencegate_unfenced_writes_total", &labels), 1.0);
+    assert_eq!(api(&gate, "rules")["rules"][1]["mode"], "observe");
 }

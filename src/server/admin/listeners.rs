@@ -14,6 +14,7 @@ use tokio::task::JoinSet;
 use super::problem::Problem;
 use super::{Admin, blocking, body};
 use crate::config::Listener;
+use crate::decide::rules::Mode;
 use crate::gate::{AnyGate, Asked};
 
 /// The listeners in use with their gates, in the order of the configuration.
@@ -33,10 +34,11 @@ fn counters(gates: &Gates) -> Json<Value> {
                 .counts()
                 .map(|(name, count)| (name.to_owned(), count.into()))
                 .collect();
+            let of_listener = listener.added.only_observes.then_some(listener.mode());
             rules.push(json!({
                 "listener": &*listener.name,
                 "name": rule.map(|rule| &*rule.name),
-                "mode": rule.map(|rule| rule.mode.as_str()),
+                "mode": rule.map(|rule| rule.mode).or(of_listener).map(Mode::as_str),
                 "hits": decisions.values().filter_map(Value::as_u64).sum::<u64>(),
                 "decisions": decisions,
                 "unfenced_writes": counters.unfenced_writes(),

@@ -17,7 +17,7 @@ export function explainRefusal(refusal, listener) {
   const isObserved = refusal.mode === "observe";
   openDialog(title,
     notice(isObserved ? "warn" : "bad", story(refusal),
-      isObserved && " The rule only observes, so the request went through.",
+      isObserved && " The gate only observes here, so the request went through.",
       refusal.reason === "stale-token" && refusal.status && " The gate stopped the request, so it changed no data."),
     facts([
       ["Client", [code(refusal.client), says(refusal.client_says, refusal.client_says_lock, refusal.client_login)]],
