@@ -8,7 +8,7 @@ use crate::config::Listener;
 use crate::decide::rules::{Mode, Rules};
 use crate::observe::Decision;
 use crate::observe::events::Refusal;
-use crate::observe::recent::traffic::{ListenerTraffic, Subject, Traffic};
+use crate::observe::recent::traffic::{ListenerTraffic, Shaped, Subject, Traffic};
 
 /// The record for a new gate. That of the gate which it replaces goes on, unless a reload has changed the listener or the
 /// locks: then its counts would not say what enforcing does now.
@@ -34,7 +34,7 @@ impl<P: Protocol> Gate<P> {
     /// Counts a refusal of the rule with this index. A failure of the store is no refusal.
     pub(crate) fn count_kind_of_refusal(
         &self,
-        subject: Subject<'_>,
+        subject: Subject<Shaped<'_>>,
         rule: Option<usize>,
         write: bool,
         refusal: &Refusal<'_>,

@@ -581,7 +581,8 @@ fn a_warning_says_that_upgraded_connections_are_not_fenced() {
         said[0].starts_with("f:8:5: ") && said[0].contains("upgrades"),
         "{said:?}"
     );
-    assert!(with("refuse", "enforce").is_empty() && with("pass", "observe").is_empty());
+    assert!(with("refuse", "enforce").is_empty());
+    assert_eq!(with("pass", "observe"), with("refuse", "observe"));
 }
 
 #[test]

@@ -173,9 +173,9 @@ fn a_redis_command_that_blocks_under_an_observing_rule_takes_nothing_from_a_new_
     assert!(has_blocked_clients(&server, 1));
     change(&gate, "observe", "enforce");
     reload_ok(&gate);
-    says(&old.reply(), &["-FENCED draining", "send it again"]);
     assert_eq!(Client::holder(&gate, 34).ask("RPUSH orders:1 34"), ":1");
-    says(&old.ask("BLPOP orders:1 0"), &["stale token 33 < 34"]);
+    says(&old.reply(), &["stale token 33 < 34"]);
+    assert_eq!(server.client().ask("LLEN orders:1"), ":1");
 }
 
 #[test]
@@ -189,8 +189,9 @@ fn a_reload_warns_if_the_server_has_not_ended_an_observed_blocking_command() {
     says(&reload_ok(&gate), &["still works for 1 session"]);
     server.go_on();
     assert!(!reload_ok(&gate).contains("still works"));
-    assert!(has_blocked_clients(&server, 0));
-    says(&old.reply(), &["-FENCED draining"]);
+    assert_eq!(Client::holder(&gate, 34).ask("RPUSH orders:1 34"), ":1");
+    says(&old.reply(), &["stale token 33 < 34"]);
+    assert_eq!(server.client().ask("LLEN orders:1"), ":1");
 }
 
 #[test]

@@ -83,7 +83,7 @@ impl Door {
 
     /// Like [`Door::admits`], but false if the door has left this generation. A write without a token fits every
     /// open door, so only the generation shows that a whole raise has happened since its admission (S15).
-    #[inline]
+    #[inline(always)] // each request comes here
     #[must_use]
     pub fn admits_in(&self, claim: Claim, generation: Option<Generation>) -> bool {
         loop {

@@ -180,7 +180,7 @@ impl KeyPattern {
     }
 
     /// Whether the pattern takes this key. If so, `captured` has the places of the captures.
-    #[inline]
+    #[inline(always)] // each key of a pipeline comes here
     pub(super) fn take(&self, key: &[u8], captured: &mut Captured) -> bool {
         captured.clear();
         let mut at = 0;

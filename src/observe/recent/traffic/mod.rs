@@ -7,7 +7,6 @@ mod assessment;
 mod report;
 pub(crate) mod shape;
 
-use std::borrow::Cow;
 use std::fmt;
 use std::hash::BuildHasher;
 use std::net::IpAddr;
@@ -22,6 +21,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::assessment::Assessment;
 use self::report::SimilarNames;
 pub(crate) use self::report::{Enforcing, KindOfRequest, ListenerTraffic, TrafficReport};
+pub(crate) use self::shape::Shaped;
 use super::fair::{FairMap, Share};
 use crate::base::Reason;
 use crate::base::per_thread::PerThread;
@@ -44,34 +44,34 @@ pub(crate) struct Traffic {
 }
 
 /// What a request asks for, without its ids: see [`shape`]. A rule's pattern can stand in place of a shape.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
-pub(crate) enum Subject<'a> {
+pub(crate) enum Subject<T> {
     Path {
-        method: Cow<'a, str>,
-        path: Cow<'a, str>,
+        method: T,
+        path: T,
     },
     Key {
-        command: Cow<'a, str>,
-        key: Cow<'a, str>,
+        command: T,
+        key: T,
     },
     Command {
-        command: Cow<'a, str>,
+        command: T,
         /// It may write keys that it doesn't name.
         undeclared_keys: bool,
     },
     Login {
-        database: Cow<'a, str>,
-        user: Cow<'a, str>,
+        database: T,
+        user: T,
     },
     /// A session of TCP, or a request that the gate could not read.
     Other,
 }
 
 /// All that requests of one kind have in common.
-#[derive(Clone, Hash, Debug)]
-struct Kind<'a> {
-    subject: Subject<'a>,
+#[derive(Clone, Copy, Hash, Debug)]
+struct Kind<T> {
+    subject: Subject<T>,
     rule: Option<usize>,
     write: bool,
     has_token: bool,
@@ -95,7 +95,7 @@ struct Table {
 
 #[derive(Clone, Debug)]
 struct Counted {
-    kind: Kind<'static>,
+    kind: Kind<String>,
     count: u64,
     last_client: IpAddr,
     last_at: SystemTime,
@@ -120,7 +120,13 @@ impl Traffic {
     }
 
     /// Counts a request that goes through, and that no rule would refuse.
-    pub(crate) fn count_forwarded(&self, subject: Subject<'_>, claims: &Claims, write: bool, client: IpAddr) {
+    pub(crate) fn count_forwarded(
+        &self,
+        subject: Subject<Shaped<'_>>,
+        claims: &Claims,
+        write: bool,
+        client: IpAddr,
+    ) {
         let rule = claims.rule().filter(|_| !claims.writes_unmatched());
         let kind = Kind {
             subject,
@@ -135,7 +141,7 @@ impl Traffic {
     /// Counts a request that is refused, or would be, by the rule with this index.
     pub(crate) fn count_refusal(
         &self,
-        subject: Subject<'_>,
+        subject: Subject<Shaped<'_>>,
         rule: Option<usize>,
         write: bool,
         refusal: &Refusal<'_>,
@@ -153,7 +159,7 @@ impl Traffic {
         self.count(kind, refusal.client);
     }
 
-    fn count(&self, kind: Kind<'_>, client: IpAddr) {
+    fn count(&self, kind: Kind<Shaped<'_>>, client: IpAddr) {
         let key = self.hasher.hash_one(&kind);
         let now = SystemTime::now();
         let table = &mut *self.tables.mine().lock();
@@ -262,11 +268,14 @@ impl Default for Table {
 }
 
 impl Counted {
-    fn new(kind: Kind<'_>, client: IpAddr) -> Counted {
+    fn new(kind: Kind<Shaped<'_>>, client: IpAddr) -> Counted {
         Counted {
             kind: Kind {
                 subject: kind.subject.kept(),
-                ..kind
+                rule: kind.rule,
+                write: kind.write,
+                has_token: kind.has_token,
+                outcome: kind.outcome,
             },
             count: 0,
             last_client: client,
@@ -275,24 +284,24 @@ impl Counted {
     }
 }
 
-impl Subject<'_> {
+impl Subject<Shaped<'_>> {
     /// A copy of bounded size. Commands are in capitals, as people write them.
-    fn kept(&self) -> Subject<'static> {
-        let kept = |text: &str| Cow::Owned(String::from(&*Text::of(text)));
+    fn kept(&self) -> Subject<String> {
+        let kept = |part: &Shaped<'_>| String::from(&*Text::of(part));
         match self {
             Subject::Path { method, path } => Subject::Path {
                 method: kept(method),
                 path: kept(path),
             },
             Subject::Key { command, key } => Subject::Key {
-                command: kept(&command.to_ascii_uppercase()),
+                command: kept(command).to_ascii_uppercase(),
                 key: kept(key),
             },
             Subject::Command {
                 command,
                 undeclared_keys,
             } => Subject::Command {
-                command: kept(&command.to_ascii_uppercase()),
+                command: kept(command).to_ascii_uppercase(),
                 undeclared_keys: *undeclared_keys,
             },
             Subject::Login { database, user } => Subject::Login {
@@ -304,7 +313,7 @@ impl Subject<'_> {
     }
 }
 
-impl fmt::Display for Subject<'_> {
+impl fmt::Display for Subject<String> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Subject::Path { method, path } => write!(f, "{method} {path}"),

@@ -45,7 +45,7 @@ pub struct ListenerTraffic {
 /// Requests that differ only in their ids, and that have the same outcome.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct KindOfRequest {
-    pub(crate) request: Subject<'static>,
+    pub(crate) request: Subject<String>,
     pub(crate) rule: Option<String>,
     pub(crate) write: bool,
     /// A rule has read a token in them.

@@ -3,6 +3,7 @@
 //! A shape has `{id}`, `{id2:int}` and so on for its ids, and may end with [`REST`]. A client's own braces are doubled.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
@@ -24,6 +25,124 @@ pub(crate) enum IdForm {
 
 /// The forms of the first ids in a name.
 pub(crate) type IdForms = SmallVec<[IdForm; FORMS_MAX]>;
+
+/// A part of a request. It is hashed and shown as its shape, so a request of a known kind needs no text of its own.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Shaped<'a> {
+    /// It has no ids, or is a rule's pattern.
+    Fixed(&'a str),
+    /// `…` at its end says that the path was cut.
+    Path(&'a str),
+    /// The first segment of a path, which stands for all paths below it.
+    Folder(&'a str),
+    /// A key, or another name. Its ids have no types, because patterns of keys have none.
+    Key(&'a [u8]),
+}
+
+/// The next bytes of a shape.
+#[derive(Clone, Copy)]
+enum Output<'a> {
+    /// What the client has sent. It is UTF-8.
+    Sent(&'a [u8]),
+    Own(&'a str),
+    Separator(u8),
+    Id(IdForm),
+}
+
+impl<'a> Shaped<'a> {
+    #[inline]
+    fn write(self, mut put: impl FnMut(Output<'a>)) {
+        let (text, separator, has_rest) = match self {
+            Shaped::Fixed(text) => return put(Output::Own(text)),
+            Shaped::Path(path) => match path.strip_suffix('…').and_then(|cut| cut.rsplit_once('/')) {
+                Some((start, _)) => (start.as_bytes(), b'/', true),
+                None => (path.as_bytes(), b'/', false),
+            },
+            Shaped::Folder(name) => {
+                put(Output::Separator(b'/'));
+                put(Output::Sent(
+                    &name.as_bytes()[..name.floor_char_boundary(SEGMENT_BYTES_MAX)],
+                ));
+                (&[][..], b'/', true)
+            }
+            Shaped::Key(key) => (key, b':', false),
+        };
+        if !write_segments(text, separator, &mut put) || has_rest {
+            put(Output::Separator(separator));
+            put(Output::Own(REST));
+        }
+    }
+}
+
+/// Returns whether all segments had room.
+#[inline]
+fn write_segments<'a>(text: &'a [u8], separator: u8, put: &mut impl FnMut(Output<'a>)) -> bool {
+    let mut len = 0;
+    for segment in text.split(|byte| *byte == separator) {
+        if len > SHAPE_BYTES_MAX {
+            return false;
+        } else if len > 0 {
+            put(Output::Separator(separator));
+        }
+        let Some((place, form)) = find_id(segment) else {
+            put(Output::Sent(segment));
+            len += 1 + segment.len();
+            continue;
+        };
+        put(Output::Sent(&segment[..place.start]));
+        put(Output::Id(match form {
+            IdForm::Int | IdForm::PaddedInt if separator == b'/' => IdForm::Int,
+            IdForm::Uuid | IdForm::CapitalUuid if separator == b'/' => IdForm::Uuid,
+            _ => IdForm::Other,
+        }));
+        put(Output::Sent(&segment[place.end..]));
+        len += ID_BYTES + segment.len() - place.len();
+    }
+    true
+}
+
+impl Hash for Shaped<'_> {
+    #[inline]
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        self.write(|output| match output {
+            Output::Sent([]) => {}
+            Output::Sent(bytes) => hasher.write(bytes),
+            Output::Own(text) => hasher.write(text.as_bytes()),
+            Output::Separator(byte) => hasher.write_u8(byte),
+            Output::Id(form) => hasher.write_u8(1 + form as u8),
+        });
+    }
+}
+
+impl fmt::Display for Shaped<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut shape = String::new();
+        let mut ids = 0;
+        self.write(|output| match output {
+            Output::Sent(bytes) => shape += &Piece::Text(String::from_utf8_lossy(bytes).into()).to_string(),
+            Output::Own(text) => shape += text,
+            Output::Separator(byte) => shape.push(byte.into()),
+            Output::Id(form) => {
+                ids += 1;
+                shape += &Piece::Id(name_of_id(ids, form)).to_string();
+            }
+        });
+        f.write_str(&shape)
+    }
+}
+
+fn name_of_id(number: usize, form: IdForm) -> String {
+    let name = if number > 1 {
+        format!("id{number}")
+    } else {
+        "id".into()
+    };
+    match form {
+        IdForm::Int | IdForm::PaddedInt => name + ":int",
+        IdForm::Uuid | IdForm::CapitalUuid => name + ":uuid",
+        IdForm::Other => name,
+    }
+}
 
 /// A part of a shape.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -69,81 +188,11 @@ pub(crate) fn pieces(shape: &str) -> Vec<Piece> {
     pieces
 }
 
-/// The shape of a request's path. `…` at its end says that the path was cut.
-pub(crate) fn of_path(path: &str) -> String {
-    match path.strip_suffix('…').and_then(|cut| cut.rsplit_once('/')) {
-        Some((start, _)) => match shape(start.as_bytes(), b'/') {
-            shape if shape.ends_with(REST) => shape,
-            shape => format!("{shape}/{REST}"),
-        },
-        None => shape(path.as_bytes(), b'/'),
-    }
-}
-
-/// The shape of all paths below the first segment of this one.
-pub(crate) fn of_folder(name: &str) -> String {
-    let name = Piece::Text(name[..name.floor_char_boundary(SEGMENT_BYTES_MAX)].into());
-    format!("/{name}/{REST}")
-}
-
-/// The shape of a key, or of another name. Its ids have no types, because patterns of keys have none.
-pub(crate) fn of_key(key: &[u8]) -> String {
-    shape(key, b':')
-}
-
 /// The forms of the ids in a resource's name.
 pub(super) fn forms_in(name: &str) -> IdForms {
     let segments = name.as_bytes().split(|byte| matches!(byte, b'/' | b':'));
     let forms = segments.filter_map(|segment| Some(find_id(segment)?.1));
     forms.take(FORMS_MAX).collect()
-}
-
-fn shape(text: &[u8], separator: u8) -> String {
-    let mut shape = Vec::with_capacity(SHAPE_BYTES_MAX);
-    let mut ids = 0;
-    for (index, segment) in text.split(|byte| *byte == separator).enumerate() {
-        if index > 0 {
-            shape.push(separator);
-        }
-        if shape.len() > SHAPE_BYTES_MAX {
-            shape.extend_from_slice(REST.as_bytes());
-            break;
-        }
-        let Some((place, form)) = find_id(segment) else {
-            push_text(&mut shape, segment);
-            continue;
-        };
-        ids += 1;
-        push_text(&mut shape, &segment[..place.start]);
-        push_id(
-            &mut shape,
-            ids,
-            if separator == b'/' { form } else { IdForm::Other },
-        );
-        push_text(&mut shape, &segment[place.end..]);
-    }
-    String::from_utf8(shape).expect("a segment that is no text counts as an id")
-}
-
-fn push_text(shape: &mut Vec<u8>, text: &[u8]) {
-    for byte in text {
-        shape.push(*byte);
-        if matches!(byte, b'{' | b'}') {
-            shape.push(*byte);
-        }
-    }
-}
-
-fn push_id(shape: &mut Vec<u8>, number: usize, form: IdForm) {
-    shape.extend_from_slice(b"{id");
-    if number > 1 {
-        shape.extend_from_slice(number.to_string().as_bytes());
-    }
-    shape.extend_from_slice(match form {
-        IdForm::Int | IdForm::PaddedInt => b":int}",
-        IdForm::Uuid | IdForm::CapitalUuid => b":uuid}",
-        IdForm::Other => b"}",
-    });
 }
 
 /// Where a segment has an id. A segment that is long or no text counts as one.
@@ -241,12 +290,52 @@ const REST: &str = "{*rest}";
 const SHAPE_BYTES_MAX: usize = 160;
 /// A longer segment counts as an id.
 const SEGMENT_BYTES_MAX: usize = 64;
+/// About so long is the text for an id.
+const ID_BYTES: usize = 10;
 const UUID_BYTES: usize = 36;
 const FORMS_MAX: usize = 4;
 
 #[cfg(test)]
 mod tests {
-    use super::{IdForm, forms_in, of_key, of_path};
+    use std::hash::{BuildHasher, RandomState};
+
+    use super::{IdForm, Shaped, forms_in};
+
+    fn of_path(path: &str) -> String {
+        Shaped::Path(path).to_string()
+    }
+
+    fn of_key(key: &[u8]) -> String {
+        Shaped::Key(key).to_string()
+    }
+
+    #[test]
+    fn paths_have_the_same_hash_if_they_have_the_same_shape() {
+        let paths = [
+            "/a/7",
+            "/a/007",
+            "/a/7/",
+            "/a/x7",
+            "/a/7x",
+            "/a/a1b2c3d",
+            "/a/b",
+            "/ab",
+            "/a/b-1",
+            "/a/1-b",
+            "/a/b…",
+        ];
+        let hasher = RandomState::new();
+        let hash = |path| hasher.hash_one(Shaped::Path(path));
+        for one in paths {
+            for other in paths {
+                assert_eq!(
+                    hash(one) == hash(other),
+                    of_path(one) == of_path(other),
+                    "{one} {other}"
+                );
+            }
+        }
+    }
 
     #[test]
     fn ids_are_replaced_and_words_stay() {
@@ -288,7 +377,7 @@ mod tests {
             "/{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{{",
             "é",
         ] {
-            assert!(of_path(&piece.repeat(10_000)).len() < 320, "{piece}");
+            assert!(of_path(&piece.repeat(10_000)).len() < 500, "{piece}");
         }
     }
 

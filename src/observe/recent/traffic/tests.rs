@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use super::{Assessment, KINDS_MAX, ListenerTraffic, Subject, Traffic, TrafficReport, shape};
+use super::{Assessment, KINDS_MAX, ListenerTraffic, Shaped, Subject, Traffic, TrafficReport};
 use crate::base::Reason;
 use crate::decide::rules::Mode;
 use crate::observe::events::Refusal;
@@ -19,8 +19,8 @@ fn would_refuse(traffic: &Traffic, path: &str, reason: Reason, client: u32) {
         ..Refusal::new(reason, IpAddr::V4(Ipv4Addr::from_bits(client)))
     };
     let subject = Subject::Path {
-        method: "PUT".into(),
-        path: shape::of_path(path).into(),
+        method: Shaped::Fixed("PUT"),
+        path: Shaped::Path(path),
     };
     traffic.count_refusal(subject, None, true, &refusal);
 }

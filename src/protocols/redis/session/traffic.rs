@@ -3,7 +3,7 @@
 use super::env::Env;
 use crate::decide::rules::redis::{Act, Key};
 use crate::decide::rules::verdict::Claims;
-use crate::observe::recent::traffic::{Subject, shape};
+use crate::observe::recent::traffic::{Shaped, Subject};
 use crate::protocols::redis::error_reply::ErrorReply;
 
 impl<'a> Env<'a> {
@@ -39,7 +39,7 @@ impl<'a> Env<'a> {
     }
 
     /// What a refused command has asked for.
-    pub(super) fn subject_of<'e>(&self, error: &'e ErrorReply) -> Subject<'e>
+    pub(super) fn subject_of<'e>(&self, error: &'e ErrorReply) -> Subject<Shaped<'e>>
     where
         'a: 'e,
     {
@@ -54,20 +54,20 @@ impl<'a> Env<'a> {
     }
 
     /// All keys that a rule's pattern takes count as one.
-    fn subject_under<'c>(&self, rule: usize, command: &'c str) -> Option<Subject<'c>>
+    fn subject_under<'c>(&self, rule: usize, command: &'c str) -> Option<Subject<Shaped<'c>>>
     where
         'a: 'c,
     {
         Some(Subject::Key {
-            command: command.into(),
-            key: self.rules().rules[rule].keys.as_ref()?.as_str().into(),
+            command: Shaped::Fixed(command),
+            key: Shaped::Fixed(self.rules().rules[rule].keys.as_ref()?.as_str()),
         })
     }
 }
 
-fn subject<'c>(command: &'c str, key: Option<&[u8]>, undeclared_keys: bool) -> Subject<'c> {
-    let command = command.into();
-    match key.map(|key| shape::of_key(key).into()) {
+fn subject<'c>(command: &'c str, key: Option<&'c [u8]>, undeclared_keys: bool) -> Subject<Shaped<'c>> {
+    let command = Shaped::Fixed(command);
+    match key.map(Shaped::Key) {
         Some(key) => Subject::Key { command, key },
         None => Subject::Command {
             command,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Holder;
 use crate::decide::rules::verdict::Verdict;
-use crate::observe::recent::traffic::{Subject, shape};
+use crate::observe::recent::traffic::{Shaped, Subject};
 use crate::protocols::sql::Dialect;
 
 impl<D: Dialect> Holder<'_, D> {
@@ -40,13 +40,13 @@ impl<D: Dialect> Holder<'_, D> {
     }
 
     /// A user's name can hold a token, so it loses its ids.
-    pub(super) fn subject(&self) -> Subject<'_> {
+    pub(super) fn subject(&self) -> Subject<Shaped<'_>> {
         if self.login.user.is_empty() {
             return Subject::Other;
         }
         Subject::Login {
-            database: self.login.database.as_str().into(),
-            user: shape::of_key(self.login.user.as_bytes()).into(),
+            database: Shaped::Fixed(&self.login.database),
+            user: Shaped::Key(self.login.user.as_bytes()),
         }
     }
 }
