@@ -14,7 +14,7 @@ pub(super) struct Share(pub(super) u64);
 #[derive(Debug)]
 pub(super) struct FairMap<V> {
     entries: HashMap<u64, Slot<V>, RandomState>,
-    shares: HashMap<Share, KeysByTick>,
+    shares: HashMap<Share, KeysByTick, RandomState>,
     /// The shares by their size, then by the age of their oldest entry. The last share loses next.
     ranks: BTreeSet<(usize, Reverse<u64>, Share)>,
     /// Grows with each use of an entry.
@@ -35,7 +35,7 @@ impl<V> FairMap<V> {
     pub(super) fn new(entries_max: usize) -> FairMap<V> {
         FairMap {
             entries: HashMap::default(),
-            shares: HashMap::new(),
+            shares: HashMap::default(),
             ranks: BTreeSet::new(),
             tick: 0,
             entries_max,
