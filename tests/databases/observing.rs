@@ -1,8 +1,8 @@
 //! A listener for SQL that only observes, and its report.
 
 use crate::databases::database::{Database, insert};
-use crate::harness::gate::{Setup, api};
-use crate::traffic::{OBSERVE, adopt_suggestions, assert_shows, enforce, reasons};
+use crate::harness::gate::{Setup, wait_until};
+use crate::traffic::{OBSERVE, adopt_suggestions, assert_shows, enforce, reasons, slowest_write_ms};
 
 for_both!(
     a_draft_leads_from_no_rules_to_a_refused_late_write,
@@ -45,8 +45,9 @@ fn an_observed_statement_is_timed(db: &Database) {
     let gate = db.setup("").listener(OBSERVE).start(db.port);
     db.holder(&gate, 5)
         .run(db.pick("SELECT pg_sleep(0.3)", "SELECT sleep(0.3)"));
-    let slowest = api(&gate, "traffic")["listeners"][0]["slowest_write_ms"].as_u64();
-    assert!(slowest >= Some(300), "{slowest:?}");
+    wait_until("the time of the statement", || {
+        slowest_write_ms(&gate) >= Some(300)
+    });
 }
 
 #[test]

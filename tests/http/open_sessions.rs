@@ -366,6 +366,7 @@ fn a_listener_that_comes_back_has_its_old_names_and_their_doubts() {
     reload_ok(&gate);
     let (port, _) = write_listener(&gate, "http", &url, &http_rule("b", "new", ""));
     send_sighup(&gate);
+    gate.wait_for_log(&format!("bind=127.0.0.1:{port} "));
     put("/b/k", 33).send(port).is(412, "stale-token");
     put("/b/k", 34).send(port).is_ok();
     raise_waits(&gate, "new", 35);

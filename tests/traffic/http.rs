@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 
 use super::{OBSERVE, ORDERS, assert_shows, enforce, observing, reasons};
+use crate::harness::gate::sessions::wait_for_metric;
 use crate::harness::gate::{
     Conn, Front, Gate, OK, PATIENCE, RawBackend, Setup, api, ask, h2, put, read_head, start_with,
 };
@@ -268,7 +269,7 @@ fn an_unmatched_write_counts_as_observed_and_unfenced() {
     let (_store, gate) = start_with(observing(ORDERS));
     gate.send(ask("POST", "/login")).is_ok();
     let labels = [r#"rule="""#, r#"mode="observe""#];
-    assert_eq!(gate.metric("fencegate_requests_total", &labels), 1.0);
-    assert_eq!(gate.metric("fencegate_unfenced_writes_total", &labels), 1.0);
+    wait_for_metric(&gate, "fencegate_requests_total", &labels, 1.0);
+    wait_for_metric(&gate, "fencegate_unfenced_writes_total", &labels, 1.0);
     assert_eq!(api(&gate, "rules")["rules"][1]["mode"], "observe");
 }

@@ -26,6 +26,11 @@ pub fn kinds(gate: &Gate) -> Vec<Value> {
     report["listeners"][0]["kinds"].as_array().unwrap().clone()
 }
 
+/// The gate notes a write's time after the client has its answer.
+pub fn slowest_write_ms(gate: &Gate) -> Option<u64> {
+    api(gate, "traffic")["listeners"][0]["slowest_write_ms"].as_u64()
+}
+
 /// The reasons for which enforcing refuses, each as often as it has come.
 pub fn reasons(gate: &Gate) -> Vec<String> {
     let mut reasons = Vec::new();

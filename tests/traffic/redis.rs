@@ -1,7 +1,7 @@
 //! A Redis listener that only observes, and its report.
 
-use super::{OBSERVE, adopt_suggestions, assert_shows, enforce, kinds, reasons};
-use crate::harness::gate::api;
+use super::{OBSERVE, adopt_suggestions, assert_shows, enforce, kinds, reasons, slowest_write_ms};
+use crate::harness::gate::wait_until;
 use crate::harness::redis::{self, Client, RULES, says};
 
 #[test]
@@ -111,15 +111,16 @@ fn an_observed_write_is_timed_also_in_a_transaction_but_no_wait_for_a_list() {
     const SLOW: &str =
         "EVAL local\tt=redis.call('TIME')[1]\twhile\tredis.call('TIME')[1]-t<2\tdo\tend 1 orders:1";
     let (_server, gate) = redis::start_with(redis::setup(RULES).listener(OBSERVE));
-    let slowest = || api(&gate, "traffic")["listeners"][0]["slowest_write_ms"].as_u64();
     let mut client = Client::holder(&gate, 5);
     client.ask("BLPOP orders:1 0.1");
-    assert_eq!(slowest(), None);
+    assert_eq!(slowest_write_ms(&gate), None);
     client.ask("SET orders:1 a");
-    assert!(slowest().is_some());
+    wait_until("the time of the write", || slowest_write_ms(&gate).is_some());
     client.send_all(&["MULTI", SLOW, "EXEC"]);
     client.replies(3);
-    assert!(slowest() >= Some(1000), "{:?}", slowest());
+    wait_until("the time of the transaction", || {
+        slowest_write_ms(&gate) >= Some(1000)
+    });
 }
 
 #[test]

@@ -4,9 +4,10 @@ use std::io::Write;
 use std::process::Command;
 use std::time::Duration;
 
-use super::{ORDERS, assert_shows, kinds, observing, traffic};
+use super::{ORDERS, assert_shows, kinds, observing, slowest_write_ms, traffic};
 use crate::harness::gate::{
     Conn, Front, Gate, OK, RawBackend, Setup, api, ask, is_long_run, program, put, read_request, start_with,
+    wait_until,
 };
 
 #[test]
@@ -125,12 +126,9 @@ fn the_slowest_write_stands_beside_settle_after() {
     gate.send(ask("GET", "/orders/slow"));
     assert_shows(&gate, 1, &["slowest write: none was timed; settle_after: 200ms"]);
     gate.send(put("/orders/slow", 5));
-    assert!(
-        api(&gate, "traffic")["listeners"][0]["slowest_write_ms"]
-            .as_u64()
-            .unwrap()
-            >= 300
-    );
+    wait_until("the time of the slow write", || {
+        slowest_write_ms(&gate) >= Some(300)
+    });
     assert_shows(&gate, 0, &["set upstream.settle_after above that"]);
 }
 

@@ -160,7 +160,7 @@ impl Traffic {
     }
 
     fn count(&self, kind: Kind<Shaped<'_>>, client: IpAddr) {
-        let key = self.hasher.hash_one(&kind);
+        let key = self.hasher.hash_one(kind);
         let now = SystemTime::now();
         let table = &mut *self.tables.mine().lock();
         let counted = match table.kinds.get_unless_full(key) {
