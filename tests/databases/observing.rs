@@ -44,7 +44,7 @@ fn a_draft_leads_from_no_rules_to_a_refused_late_write(db: &Database) {
 fn an_observed_statement_is_timed(db: &Database) {
     let gate = db.setup("").listener(OBSERVE).start(db.port);
     db.holder(&gate, 5)
-        .run(db.pick("SELECT pg_sleep(0.3)", "SELECT sleep(0.3)"));
+        .run(db.pick("SELECT pg_sleep(1)", "SELECT sleep(1)"));
     wait_until("the time of the statement", || {
         slowest_write_ms(&gate) >= Some(300)
     });

@@ -268,8 +268,8 @@ fn explain_and_a_claim_say_that_the_listener_only_observes() {
 fn an_unmatched_write_counts_as_observed_and_unfenced() {
     let (_store, gate) = start_with(observing(ORDERS));
     gate.send(ask("POST", "/login")).is_ok();
-    let labels = [r#"rule="""#, r#"mode="observe""#];
-    wait_for_metric(&gate, "fencegate_requests_total", &labels, 1.0);
-    wait_for_metric(&gate, "fencegate_unfenced_writes_total", &labels, 1.0);
+    let labels = r#"rule="",mode="observe""#;
+    wait_for_metric(&gate, "fencegate_requests_total", &[labels, "unmatched"], 1.0);
+    wait_for_metric(&gate, "fencegate_unfenced_writes_total", &[labels], 1.0);
     assert_eq!(api(&gate, "rules")["rules"][1]["mode"], "observe");
 }

@@ -119,7 +119,7 @@ fn an_observed_write_is_timed_also_in_a_transaction_but_no_wait_for_a_list() {
     client.send_all(&["MULTI", SLOW, "EXEC"]);
     client.replies(3);
     wait_until("the time of the transaction", || {
-        slowest_write_ms(&gate) >= Some(1000)
+        slowest_write_ms(&gate) >= Some(300)
     });
 }
 

@@ -117,7 +117,8 @@ fn the_slowest_write_stands_beside_settle_after() {
     let store = RawBackend::start(|_, mut reader, mut stream| {
         while let Ok(Some((request, _))) = read_request(&mut reader) {
             if request.target.ends_with("slow") {
-                std::thread::sleep(Duration::from_millis(300));
+                // On a busy machine, the gate's clock may start well after this one.
+                std::thread::sleep(Duration::from_secs(1));
             }
             stream.write_all(OK).unwrap();
         }
