@@ -168,12 +168,11 @@ impl<'a> Incoming<'a, '_, '_> {
             .settings
             .extract(&self.request, Content::OverLimit, scratch);
         if judged.needs_keys && self.gate.settings.only_observes() {
-            return self.waive_unread_keys(OVER_LIMIT, login, scratch);
+            scratch.claims.waive_flaw(Reason::BadRequest, OVER_LIMIT);
+        } else if judged.needs_keys || matches!(scratch.claims.verdict(), Verdict::Refuse(_)) {
+            return Err(self.refuse(limit.answer(self.gate), judged.rule));
         }
-        match judged.needs_keys || matches!(scratch.claims.verdict(), Verdict::Refuse(_)) {
-            true => Err(self.refuse(limit.answer(self.gate), judged.rule)),
-            false => self.judge(&judged, Content::OverLimit, login, scratch),
-        }
+        self.judge(&judged, Content::OverLimit, login, scratch)
     }
 }
 
