@@ -109,7 +109,7 @@ fn an_enforcing_listener_names_the_written_keys_that_no_rule_matches() {
 #[test]
 fn an_observed_write_is_timed_also_in_a_transaction_but_no_wait_for_a_list() {
     const SLOW: &str =
-        "EVAL local\tt=redis.call('TIME')[1]\twhile\tredis.call('TIME')[1]-t<2\tdo\tend 1 orders:1";
+        "EVAL local\tt=redis.call('TIME')[1]\twhile\tredis.call('TIME')[1]-t<3\tdo\tend 1 orders:1";
     let (_server, gate) = redis::start_with(redis::setup(RULES).listener(OBSERVE));
     let mut client = Client::holder(&gate, 5);
     client.ask("BLPOP orders:1 0.1");
@@ -119,7 +119,7 @@ fn an_observed_write_is_timed_also_in_a_transaction_but_no_wait_for_a_list() {
     client.send_all(&["MULTI", SLOW, "EXEC"]);
     client.replies(3);
     wait_until("the time of the transaction", || {
-        slowest_write_ms(&gate) >= Some(300)
+        slowest_write_ms(&gate) >= Some(1000)
     });
 }
 
