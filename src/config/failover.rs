@@ -1,6 +1,6 @@
 //! Warns of a `drain_timeout` that ends before the wait after a gate's failure, where gates share their marks in etcd.
 //!
-//! It takes the other gates to have the same configuration. `docs/several-gates.md` has the waits.
+//! The check assumes that the other gates have the same configuration. `docs/several-gates.md` has the waits.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -62,7 +62,7 @@ fn check_listener<'w, S>(reader: &mut Reader, one: &Configured<S>, wait_of: impl
 #[derive(Clone)]
 struct Wait {
     length: Duration,
-    /// What it consists of, in words.
+    /// The parts of the wait, in words.
     parts: String,
 }
 

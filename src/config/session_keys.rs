@@ -89,7 +89,7 @@ pub(crate) struct SessionKeys {
     pub(crate) of_settling: [Option<Value>; OF_SETTLING.len()],
     /// The other keys of each rule, such as the token's place and format.
     pub(crate) of_rules: BTreeSet<BTreeSet<String>>,
-    /// Of all values.
+    /// Covers all values.
     pub(crate) digest: u64,
 }
 

@@ -175,7 +175,7 @@ pub trait AnyGate: Any + Debug + Send + Sync {
     fn upstream_levels(&self) -> Option<UpstreamLevels> {
         None
     }
-    /// The requests that it has observed, refused or left unmatched.
+    /// The requests that the listener has observed, refused or left unmatched.
     #[doc(hidden)]
     fn traffic(&self) -> Option<ListenerTraffic> {
         None

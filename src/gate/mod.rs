@@ -267,7 +267,7 @@ pub struct Gate<P: Protocol> {
     /// The counters of each rule, by its index. If some requests fall under no rule, their counters come
     /// last.
     decisions: Vec<Decisions>,
-    /// The requests that it has observed, refused or left unmatched.
+    /// The requests that the listener has observed, refused or left unmatched.
     pub(crate) traffic: Arc<Traffic>,
 }
 

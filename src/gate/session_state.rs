@@ -44,7 +44,7 @@ pub(crate) struct SessionState {
     /// It stands for the requests of one connection or stream, one after the other.
     is_of_requests: bool,
     is_between_requests: AtomicBool,
-    /// It was open when the present report of the listener's traffic began.
+    /// The session was open when the present report of the listener's traffic began.
     pub(super) predates_report: AtomicBool,
     has_ended: AtomicBool,
     ending: Notify,

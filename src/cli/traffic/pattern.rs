@@ -19,7 +19,7 @@ pub(super) struct Draft {
     pub(super) width: Width,
 }
 
-/// Of two patterns that can take the same request, the narrower one is less.
+/// If two patterns can match the same request, the narrower one has the lower value.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(super) struct Width {
     takes_rest: bool,
@@ -182,5 +182,5 @@ pub(super) fn name_of(text: &str) -> String {
     name.to_ascii_lowercase()
 }
 
-/// It leaves room for a number.
+/// The limit leaves room for the number that makes a name unique.
 const NAME_BYTES_MAX: usize = 48;

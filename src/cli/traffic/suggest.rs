@@ -14,7 +14,7 @@ struct Suggestion {
     name: String,
     matches: Yaml,
     resource: String,
-    /// What the gate can't know about it.
+    /// What the gate can't know about this rule.
     doubt: Option<&'static str>,
     /// The narrower rules come first, so that an id doesn't take a fixed word.
     width: Width,

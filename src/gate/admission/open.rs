@@ -33,7 +33,7 @@ pub(crate) fn enter_open<'k>(
     }
 }
 
-/// As [`super::observe`], for a request that only one observer has a say in. With `false`, nothing was counted, because
+/// As [`super::observe`], for a request that has only one observer. With `false`, nothing was counted, because
 /// enforcing would refuse the request or there are several observers.
 pub(crate) fn observe_open(keeper: &Keeper, claims: &Claims, decisions: &Decisions) -> bool {
     let mut observers = claims.observers();

@@ -45,7 +45,7 @@ use crate::wire::proxy::Header;
 pub struct Holder<'k, D: Dialect> {
     /// The session was started as read-only, because it has no token for its resources.
     pub is_read_only: bool,
-    /// An enforcing rule would have started it as read-only.
+    /// An enforcing rule would have started the session as read-only.
     began_without_claims: bool,
     pub(super) proof_state: ProofState,
     pub(super) remote: Remote,

@@ -34,7 +34,7 @@ pub(super) struct Fence {
     /// What the change of the mark waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     waits_for: Option<String>,
-    /// Only the answer about a single resource has it.
+    /// Only the answer about a single resource has this member.
     #[serde(flatten)]
     raiser: Option<MarkRaiser>,
 }

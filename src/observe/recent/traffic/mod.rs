@@ -57,7 +57,7 @@ pub(crate) enum Subject<T> {
     },
     Command {
         command: T,
-        /// It may write keys that it doesn't name.
+        /// The command may write keys that it doesn't name.
         undeclared_keys: bool,
     },
     Login {
@@ -89,7 +89,7 @@ enum Outcome {
 struct Table {
     kinds: FairMap<Counted>,
     names: FairMap<SimilarNames>,
-    /// The requests whose kinds have lost their places.
+    /// The number of requests whose kinds were evicted from `kinds`.
     left_out: u64,
 }
 
@@ -197,7 +197,7 @@ impl Traffic {
         }
     }
 
-    /// The store has worked on a write for so long.
+    /// Notes the time that the store took for a write.
     #[inline(never)]
     pub(crate) fn note_write_time(&self, took: Duration) {
         let seconds_ms = took.as_secs().saturating_mul(1000);

@@ -29,7 +29,7 @@ pub struct ListenerTraffic {
     pub(crate) observes: bool,
     /// The names of its rules.
     pub(crate) rules: BTreeSet<String>,
-    /// For how long each gate has looked, at least.
+    /// The time that the report covers. With several gates, it is the shortest of their times.
     pub(crate) seconds: u64,
     pub(crate) settle_after_ms: u64,
     pub(crate) slowest_write_ms: Option<u64>,
@@ -37,7 +37,7 @@ pub struct ListenerTraffic {
     pub(crate) left_out: u64,
     /// The open sessions that the rules have only seen before the report began.
     pub(crate) older_sessions: usize,
-    /// Those that stand in the way of enforcing come first.
+    /// The kinds that are obstacles to enforcing come first.
     pub(crate) kinds: Vec<KindOfRequest>,
     pub(super) resources: Vec<SimilarNames>,
 }
@@ -48,7 +48,7 @@ pub(crate) struct KindOfRequest {
     pub(crate) request: Subject<String>,
     pub(crate) rule: Option<String>,
     pub(crate) write: bool,
-    /// A rule has read a token in them.
+    /// A rule has read a token in these requests.
     pub(crate) token: bool,
     pub(crate) enforcing: Enforcing,
     /// The word for the reason of a refusal.
@@ -100,7 +100,7 @@ impl TrafficReport {
 }
 
 impl ListenerTraffic {
-    /// Of a listener that has seen nothing.
+    /// The report of a listener that has seen nothing.
     pub(crate) fn new(name: &str, protocol: &str, observes: bool, settle_after: Duration) -> ListenerTraffic {
         ListenerTraffic {
             name: name.into(),

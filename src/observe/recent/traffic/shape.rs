@@ -225,7 +225,7 @@ fn find_in_words(segment: &[u8]) -> Option<(Range<usize>, IdForm)> {
     while at < segment.len() {
         let rest = &segment[at..];
         let (len, form) = match rest {
-            // An address for mail, also with percent-encoding.
+            // A mail address, also with percent-encoding.
             [b'@', ..] | [b'%', b'4', b'0', ..] if at > 0 => return Some((0..segment.len(), IdForm::Other)),
             [b'%', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() => (3, None),
             [first, ..] if first.is_ascii_alphanumeric() => read_word(rest),
@@ -290,7 +290,7 @@ const REST: &str = "{*rest}";
 const SHAPE_BYTES_MAX: usize = 160;
 /// A longer segment counts as an id.
 const SEGMENT_BYTES_MAX: usize = 64;
-/// About so long is the text for an id.
+/// The approximate length of an id's placeholder.
 const ID_BYTES: usize = 10;
 const UUID_BYTES: usize = 36;
 const FORMS_MAX: usize = 4;

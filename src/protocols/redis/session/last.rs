@@ -19,7 +19,7 @@ pub(super) struct LastCommand {
     pub writes_without_token: bool,
     /// It is a write outside a transaction, and its token names a lock.
     pub writes_by_lock: bool,
-    /// It or its transaction is a write whose time counts for `fencegate traffic`, and is not sent yet.
+    /// The command or its transaction is an unsent write whose time counts for `fencegate traffic`.
     pub is_timed: bool,
     /// It blocks, and may belong to a module that goes on with it after `CLIENT UNBLOCK`.
     pub blocks_in_module: bool,

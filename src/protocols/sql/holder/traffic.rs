@@ -8,7 +8,7 @@ use crate::observe::recent::traffic::{Shaped, Subject};
 use crate::protocols::sql::Dialect;
 
 impl<D: Dialect> Holder<'_, D> {
-    /// Whether its statements are counted if they go through.
+    /// Whether the session's statements are counted if they go through.
     #[inline]
     pub(in crate::protocols::sql) fn is_counted(&self) -> bool {
         self.gate().traffic.counts(&self.claims)
@@ -26,7 +26,7 @@ impl<D: Dialect> Holder<'_, D> {
         );
     }
 
-    /// The server has worked on a counted statement for so long.
+    /// Notes the time that the server took for a counted statement.
     #[inline(never)]
     pub(in crate::protocols::sql) fn note_write_time(&self, took: Duration) {
         if self.may_write() {
