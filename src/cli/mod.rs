@@ -16,6 +16,7 @@ mod guard;
 mod health;
 mod hold;
 mod init;
+mod loading;
 mod lock_down;
 mod process;
 mod reload;
@@ -27,7 +28,7 @@ mod traffic;
 mod verify;
 
 use std::any::TypeId;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::builder::{PathBufValueParser, TypedValueParser as _};
@@ -36,11 +37,10 @@ use clap::{Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 use tokio::runtime::Runtime;
 
 use self::failed::Failed;
+use self::loading::{is_about_the_folder, load, load_for_client};
 use crate::base::url::Parts;
-use crate::config::{self, Problem};
-use crate::gate::Config;
 use crate::net::task;
-use crate::{protocols, server};
+use crate::{config, server};
 
 /// A reverse proxy that checks fencing tokens in front of an unmodified store.
 #[derive(Parser)]
@@ -195,32 +195,6 @@ fn without_secrets(error: &clap::Error) -> String {
         }
     }
     text
-}
-
-/// Loads a configuration, with its warnings.
-fn load(path: &Path) -> Result<(Config, Vec<Problem>), Failed> {
-    protocols::load(path).map_err(|problems| unloaded(path, &problems))
-}
-
-/// Loads a configuration for a verb that opens neither its store nor its log.
-fn load_for_client(path: &Path) -> Result<Config, Failed> {
-    match config::load_for_client(path, protocols::PROTOCOLS) {
-        Ok((config, _warnings)) => Ok(config),
-        Err(problems) => Err(unloaded(path, &problems)),
-    }
-}
-
-fn unloaded(path: &Path, problems: &config::Problems) -> Failed {
-    let cure = match path == Path::new(USUAL_FILE) && !path.exists() {
-        true => "\nName the configuration with -c FILE, or write one with `fencegate init`.",
-        false => "",
-    };
-    Failed::wrong(format!("{problems}{cure}"))
-}
-
-/// Whether a warning says that the marks may be in another folder than the user thinks.
-fn is_about_the_folder(warning: &Problem) -> bool {
-    warning.message.starts_with("store.path: ")
 }
 
 /// A runtime for verbs that talk to other programs. It runs on the thread that blocks on it.

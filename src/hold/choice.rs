@@ -4,20 +4,9 @@
 use std::collections::HashSet;
 
 use super::presented::encoded;
-use super::{Options, Stop};
+use super::{Options, Stop, Wanted};
 use crate::decide::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
 use crate::locks::{self, Contender, Election, Identity, IdentityError, OpenError, Opened, Rank};
-
-/// One lock, as the arguments name it.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Wanted {
-    /// The URL of the lock, or of the barrier.
-    pub(crate) url: String,
-    /// `--name`
-    pub(crate) name: Option<String>,
-    /// `--lock-name`
-    pub(crate) lock_name: Option<String>,
-}
 
 /// One lock, ready to be taken.
 pub(super) struct Chosen {

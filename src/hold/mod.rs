@@ -17,6 +17,7 @@ mod job;
 mod judging;
 mod keeping;
 mod last_line;
+mod options;
 mod presented;
 mod printable;
 mod processes;
@@ -34,7 +35,6 @@ mod verdict;
 mod via;
 
 use std::collections::HashSet;
-use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -43,10 +43,10 @@ use tokio::time::Instant;
 use self::arguments::ArgumentError;
 use self::catch::{Catch, Catcher, Direct};
 use self::choice::Chosen;
-pub(crate) use self::choice::Wanted;
 use self::claim::Claim;
 use self::keeping::{Loss, Renewals};
 use self::last_line::{add_other_holders, last_line};
+pub(crate) use self::options::{Options, Receivers, Wanted};
 use self::presented::{HOLDER_FIELD, Held, LIST_FIELD, NAME_FIELD};
 use self::running::run_under_locks;
 use self::say::say;
@@ -64,44 +64,6 @@ use crate::endpoint::Endpoint;
 use crate::locks::Lease;
 use crate::net::task;
 use crate::report::WritingRead;
-
-/// What the user asks for. `cli/hold.rs` describes each option.
-pub(crate) struct Options {
-    /// At least one.
-    pub(crate) locks: Vec<Wanted>,
-    pub(crate) no_lock_name: bool,
-    /// With it, the only entry of `locks` is the election that is followed.
-    pub(crate) identity: Option<String>,
-    /// Only a barrier has parties.
-    pub(crate) parties: Option<usize>,
-    /// `--try`
-    pub(crate) once: bool,
-    pub(crate) wait: Option<Duration>,
-    pub(crate) at_least: Option<Duration>,
-    pub(crate) at_most: Option<Duration>,
-    /// `--signals`
-    pub(crate) receivers: Receivers,
-    pub(crate) ttl: Duration,
-    /// What the ttl of an `exec:` grows to if its command is slow.
-    pub(crate) command_ttl_max: Duration,
-    pub(crate) grace: Option<Duration>,
-    pub(crate) via: Vec<String>,
-    pub(crate) catch: Vec<String>,
-    pub(crate) direct: Vec<String>,
-    pub(crate) header: String,
-    pub(crate) claim: Vec<String>,
-    pub(crate) strict: bool,
-    pub(crate) exact: bool,
-    pub(crate) no_via: bool,
-    pub(crate) command: Vec<OsString>,
-}
-
-/// Who gets the signals that `hold` passes on.
-#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Receivers {
-    All,
-    Command,
-}
 
 /// Why the command was not run, or not to its end.
 #[derive(Debug, thiserror::Error)]

@@ -1,0 +1,53 @@
+//! What the user asks of `hold`, before anything is checked.
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+/// What the user asks for. `cli/hold.rs` describes each option.
+pub(crate) struct Options {
+    /// At least one.
+    pub(crate) locks: Vec<Wanted>,
+    pub(crate) no_lock_name: bool,
+    /// With it, the only entry of `locks` is the election that is followed.
+    pub(crate) identity: Option<String>,
+    /// Only a barrier has parties.
+    pub(crate) parties: Option<usize>,
+    /// `--try`
+    pub(crate) once: bool,
+    pub(crate) wait: Option<Duration>,
+    pub(crate) at_least: Option<Duration>,
+    pub(crate) at_most: Option<Duration>,
+    /// `--signals`
+    pub(crate) receivers: Receivers,
+    pub(crate) ttl: Duration,
+    /// What the ttl of an `exec:` grows to if its command is slow.
+    pub(crate) command_ttl_max: Duration,
+    pub(crate) grace: Option<Duration>,
+    pub(crate) via: Vec<String>,
+    pub(crate) catch: Vec<String>,
+    pub(crate) direct: Vec<String>,
+    pub(crate) header: String,
+    pub(crate) claim: Vec<String>,
+    pub(crate) strict: bool,
+    pub(crate) exact: bool,
+    pub(crate) no_via: bool,
+    pub(crate) command: Vec<OsString>,
+}
+
+/// One lock, as the arguments name it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) struct Wanted {
+    /// The URL of the lock, or of the barrier.
+    pub(crate) url: String,
+    /// `--name`
+    pub(crate) name: Option<String>,
+    /// `--lock-name`
+    pub(crate) lock_name: Option<String>,
+}
+
+/// Who gets the signals that `hold` passes on.
+#[derive(Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Receivers {
+    All,
+    Command,
+}
