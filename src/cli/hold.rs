@@ -60,6 +60,10 @@ pub(super) struct Common {
     /// Tell the gate no name, so that the token alone decides for every resource. Only for a single lock.
     #[arg(long, conflicts_with = "lock_name", help_heading = THE_LOCK)]
     no_lock_name: bool,
+    /// In PostgreSQL or MySQL, keep the lock as a row that expires. It works behind a pooler, and outlasts a restart
+    /// of the server. All hosts of the job, and all gates that ask this service, need version 0.11 or newer.
+    #[arg(long, conflicts_with_all = ["barrier", "follow"], help_heading = THE_LOCK)]
+    lease: bool,
     /// Instead of taking a lock, start and end together with other calls of hold. The URL is of etcd or
     /// ZooKeeper.
     #[arg(long, value_name = "URL", conflicts_with_all = ["lock", "once"], requires = "parties", help_heading = WITHOUT_LOCK)]
@@ -162,6 +166,7 @@ impl Locks {
         let mut locks: Vec<Wanted> = Vec::new();
         let new = |url, name| Wanted {
             url,
+            is_in_arguments: true,
             name,
             lock_name: None,
         };
@@ -223,7 +228,9 @@ impl Common {
             no_lock_name: self.no_lock_name,
             identity: self.identity,
             parties: self.parties.map(usize::from),
+            uses_leases: self.lease,
             once: self.once,
+            skips_if_busy: false,
             wait: self.wait,
             at_least: self.at_least,
             at_most: None,

@@ -8,12 +8,16 @@ pub(crate) struct Options {
     /// At least one.
     pub(crate) locks: Vec<Wanted>,
     pub(crate) no_lock_name: bool,
+    /// `--lease`
+    pub(crate) uses_leases: bool,
     /// With it, the only entry of `locks` is the election that is followed.
     pub(crate) identity: Option<String>,
     /// Only a barrier has parties.
     pub(crate) parties: Option<usize>,
     /// `--try`
     pub(crate) once: bool,
+    /// `--if-busy skip`. It comes with `once`.
+    pub(crate) skips_if_busy: bool,
     pub(crate) wait: Option<Duration>,
     pub(crate) at_least: Option<Duration>,
     pub(crate) at_most: Option<Duration>,
@@ -39,6 +43,8 @@ pub(crate) struct Options {
 pub(crate) struct Wanted {
     /// The URL of the lock, or of the barrier.
     pub(crate) url: String,
+    /// The URL stands in the arguments of the process, where other users can read it.
+    pub(crate) is_in_arguments: bool,
     /// `--name`
     pub(crate) name: Option<String>,
     /// `--lock-name`
