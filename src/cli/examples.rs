@@ -33,6 +33,7 @@ const EXAMPLES_MAX: usize = 3;
 const EXAMPLES: &str = "\
 fencegate init --strict --name nightly postgres://job@db/app
 fencegate serve
+fencegate hold -f /srv/nightly/nightly.yaml
 fencegate hold --strict --exact --lock etcd://locks:2379 --name nightly --via DATABASE_URL=postgres://job@gate:5433/app -- ./job
 fencegate hold --try --lock redis://locks --name backup --no-via -- ./backup
 fencegate init --add --name billing --jobs 10.0.0.13 http://store:9000/reports/billing
@@ -59,6 +60,7 @@ fencegate health --ready
 fencegate lock-down
 fencegate lock-down --undo postgres
 fencegate guard postgres orders 'order/{id}' > V2__guard.sql
+fencegate verify -f nightly.yaml --store postgres://job@db/app
 fencegate verify --strict --lock etcd://locks:2379 --name nightly --via DATABASE_URL=postgres://job@gate:5433/app --store postgres://job@db/app
 fencegate bypass --store postgres://job@db/app
 fencegate store inspect -c fence.yaml

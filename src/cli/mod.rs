@@ -16,6 +16,7 @@ mod guard;
 mod health;
 mod hold;
 mod init;
+mod job;
 mod loading;
 mod lock_down;
 mod process;
@@ -63,7 +64,7 @@ enum Verb {
     Check(check::Arguments),
     /// Say what the gate would do with a request, and why. For Redis, it asks the server about the command.
     Explain(explain::Arguments),
-    /// Print the configuration's JSON Schema, its reference, or an example with every key.
+    /// Print the configuration's JSON Schema, its reference, an example with every key, or the keys of a job's file.
     Schema(schema::Arguments),
     /// List, show, raise and reset the fences of a running gate, or read their history from its log.
     Fences(fences::Arguments),
@@ -73,7 +74,7 @@ enum Verb {
     Reload(reload::Arguments),
     /// Say whether a running gate is alive.
     Health(health::Arguments),
-    /// Run a command while it holds a lock, and give its writes the lock's token.
+    /// Run a command under a lock: a flock for several hosts. With a gate, its writes get the lock's token.
     Hold(hold::Arguments),
     /// Print the steps that close the stores of a configuration to direct writes, or the way back.
     LockDown(lock_down::Arguments),
@@ -108,7 +109,8 @@ struct Configured {
     config: PathBuf,
 }
 
-/// Runs the program with the arguments of the process.
+/// Runs the program with the arguments of the process. Call it before the process has a second thread, because a job's
+/// file changes the environment.
 #[must_use]
 pub fn run() -> ExitCode {
     // First of all: every verb can write to files, and a write above the file size limit would kill the
@@ -140,9 +142,9 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
     match verb {
         Verb::Serve(arguments) => return serve::run(&arguments.config),
         Verb::Bypass(arguments) => return bypass::run(&arguments),
-        Verb::Verify(arguments) => return verify::run(arguments),
+        Verb::Verify(arguments) => return verify::run(&arguments),
         Verb::Traffic(arguments) => return traffic::run(&arguments),
-        Verb::Hold(arguments) => return Ok(hold::run(arguments)),
+        Verb::Hold(arguments) => return Ok(hold::run(&arguments)),
         #[cfg(feature = "demo")]
         Verb::Demo(arguments) => return Ok(demo::run(&arguments)),
         #[cfg(feature = "demo")]

@@ -1,4 +1,4 @@
-//! `fencegate schema`: prints the descriptions that are made from the configuration's keys.
+//! `fencegate schema`: prints the descriptions that are made from the keys of the configuration and of a job's file.
 
 use super::failed::{Failed, print};
 use crate::config;
@@ -20,6 +20,8 @@ enum Form {
     Reference,
     /// A configuration with every key.
     Example,
+    /// Every key of a job's file with its meaning, in Markdown.
+    JobReference,
 }
 
 /// Prints it.
@@ -28,5 +30,6 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         Form::JsonSchema => config::json_schema(PROTOCOLS),
         Form::Reference => config::reference(PROTOCOLS),
         Form::Example => config::example(PROTOCOLS),
+        Form::JobReference => super::job::reference(),
     })
 }

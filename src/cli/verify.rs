@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 
 use super::failed::{Failed, print};
+use super::job::{Job, JobVerb};
 use super::text::{counted, plain};
 use crate::base::url::Parts;
 use crate::hold::{Trial, Wanted};
@@ -23,7 +24,7 @@ use crate::setup::verify::{Check, Conclusion, Findings, Risk, Search, Stopped, V
 )]
 pub(super) struct Arguments {
     #[command(flatten)]
-    hold: super::hold::Common,
+    job: Job<Arguments>,
     /// The store's own address, once for each store. Its path names the folder or the bucket, if the gate's URL doesn't.
     #[arg(long, value_name = "URL")]
     store: Vec<String>,
@@ -47,8 +48,17 @@ pub(super) struct Arguments {
     json: bool,
 }
 
-pub(super) fn run(arguments: Arguments) -> Result<ExitCode, Failed> {
-    let options = arguments.hold.with_command(vec!["fencegate-verify".into()]);
+impl JobVerb for Arguments {
+    const NAME: &str = "verify";
+
+    /// With `if_busy: skip`, a busy lock would look like a success.
+    fn takes(key: &str) -> bool {
+        !["command", "at_most", "signals", "no_via", "may_skip", "if_busy"].contains(&key)
+    }
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
+    let options = arguments.job.options()?;
     let trial = Trial::new(&options).map_err(|stop| Failed::wrong(stop.to_string()))?;
     let runtime = super::runtime()?;
     let search = Search {

@@ -15,11 +15,7 @@ type Environment<'e> = &'e dyn Fn(&str) -> Option<String>;
 /// Replaces variables everywhere but below keys at the top that begin with `x-`. Such keys only hold anchors.
 /// A value with a wrong variable becomes [`Value::Bad`].
 pub(super) fn expand(root: &mut Node, environment: Environment<'_>, found: &mut Errors) {
-    let mut expansion = Expansion {
-        environment,
-        found,
-        bytes_left: TEXT_MIB_MAX << 20,
-    };
+    let mut expansion = Expansion::new(environment, found);
     let Value::Map(entries) = &mut root.value else {
         return expansion.node(root);
     };
@@ -29,6 +25,11 @@ pub(super) fn expand(root: &mut Node, environment: Environment<'_>, found: &mut 
     {
         expansion.node(&mut entry.node);
     }
+}
+
+/// The same for what stands behind one key.
+pub(super) fn expand_value(node: &mut Node, environment: Environment<'_>, found: &mut Errors) {
+    Expansion::new(environment, found).node(node);
 }
 
 /// The names of the variables in the value that these keys lead to.
@@ -58,7 +59,15 @@ struct Expansion<'e> {
     bytes_left: usize,
 }
 
-impl Expansion<'_> {
+impl<'e> Expansion<'e> {
+    fn new(environment: Environment<'e>, found: &'e mut Errors) -> Expansion<'e> {
+        Expansion {
+            environment,
+            found,
+            bytes_left: TEXT_MIB_MAX << 20,
+        }
+    }
+
     fn node(&mut self, node: &mut Node) {
         if self.found.is_cut() {
             node.value = Value::Bad;

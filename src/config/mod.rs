@@ -23,6 +23,7 @@ mod expressions;
 mod failover;
 mod findings;
 mod hint;
+mod job;
 mod key;
 mod kinds;
 mod listener;
@@ -70,6 +71,7 @@ pub(crate) use self::client::{Client, Comparison};
 pub(crate) use self::common::Common;
 pub(crate) use self::cover::Cover;
 pub use self::credentials::{Credentials, EXCLUDED_CLIENT, SecretFiles};
+pub(crate) use self::job::{JobFile, read_env_file};
 pub use self::key::{Kind, Scalar, Section};
 pub use self::kinds::{AnyNumber, Choice, Either, List, OneOrMore, Optional, Pairs, Placed, WithPlace, Word};
 pub use self::listener::{
@@ -332,14 +334,16 @@ fn root_keys() -> Vec<Key> {
 }
 
 fn read_file(path: &Path) -> Result<String, (Option<At>, String)> {
-    let bytes = secret::read_bounded(path, &"the configuration", FILE_BYTES_MAX);
+    read_text(path, "the configuration")
+}
+
+/// A problem calls the file `what`.
+fn read_text(path: &Path, what: &str) -> Result<String, (Option<At>, String)> {
+    let bytes = secret::read_bounded(path, &what, FILE_BYTES_MAX);
     let bytes = bytes.map_err(|message| (None, message))?;
     let encoding = Encoding::of(&bytes);
     encoding.decode(&bytes).map_err(|before| {
-        let message = format!(
-            "the configuration is not {} here; save it as UTF-8",
-            encoding.name()
-        );
+        let message = format!("{what} is not {} here; save it as UTF-8", encoding.name());
         (Some(tree::end_of(&before)), message)
     })
 }

@@ -47,6 +47,10 @@ pub(super) fn explain(text: &str, at: At, info: &str) -> String {
     if value.is_some_and(|(_, value)| has_capture(value)) || line.split(": ").skip(1).any(begins_oddly) {
         return "a text that begins with [, * or { means something else in YAML; put it in quotes".into();
     }
+    let before_variable = line.split_once("${").map_or("", |(before, _)| before);
+    if before_variable.contains(['[', '{']) && before_variable.matches(['"', '\'']).count() % 2 == 0 {
+        return "inside [ ] or { }, a value with ${NAME} needs quotes; put it in quotes".into();
+    }
     if info.contains("unknown anchor") {
         return "no anchor above has this name; correct the name, or put a text that begins with * in quotes"
             .into();

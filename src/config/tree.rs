@@ -84,6 +84,11 @@ pub(super) fn implied(text: &str, at: At) -> Node {
 
 /// Reads a text. There is no tree if the text is not YAML, or too large.
 pub(super) fn read(text: &str, found: &mut Errors) -> Option<Node> {
+    read_needing(text, "version and listeners", found)
+}
+
+/// The same for another file than the gate's. An empty one is told to need `keys`.
+pub(super) fn read_needing(text: &str, keys: &str, found: &mut Errors) -> Option<Node> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut reader = TreeReader {
         text,
@@ -93,7 +98,7 @@ pub(super) fn read(text: &str, found: &mut Errors) -> Option<Node> {
         size: Size::default(),
         found,
     };
-    let root = check_punctuation(text).and_then(|()| reader.document());
+    let root = check_punctuation(text).and_then(|()| reader.document(keys));
     root.map_err(|(at, message)| found.add(at, message)).ok()
 }
 
@@ -117,15 +122,15 @@ struct Size {
 
 impl<'t> TreeReader<'t> {
     /// Reads the one document. Empty ones, as a lone `---` makes them, don't count.
-    fn document(&mut self) -> Result<Node, Fatal> {
+    fn document(&mut self, keys: &str) -> Result<Node, Fatal> {
         let (mut root, mut start) = (None, self.end);
         loop {
             match self.next()? {
                 (Event::StreamStart | Event::DocumentEnd | Event::Nothing, _) => {}
                 (Event::DocumentStart(_), span) => start = self.place(span.start),
                 (Event::StreamEnd, span) => {
-                    let message = "the file is empty; it needs at least version and listeners";
-                    return root.ok_or_else(|| (self.place(span.start), message.into()));
+                    let message = format!("the file is empty; it needs at least {keys}");
+                    return root.ok_or_else(|| (self.place(span.start), message));
                 }
                 (Event::Scalar(text, style, ..), _) if matches!(scalar(&text, style), Value::Nothing) => {}
                 _ if root.is_some() => {

@@ -1,4 +1,4 @@
-//! What can be wrong with `--header`, `--via` and `--claim`.
+//! What can be wrong with `--header`, `--via`, `--claim` and `--may-skip`.
 
 use super::Stop;
 use crate::endpoint::UrlError;
@@ -34,6 +34,11 @@ pub(super) enum ArgumentError {
         "--claim needs the URL of an HTTP resource, as http://gate:8080/reports/today, or tcp://HOST:PORT/RESOURCE"
     )]
     ClaimWithoutResource,
+    /// The text is not shown: it may be a URL.
+    #[error(
+        "--may-skip names none of the job's stores; give the NAME of a --via, or an ADDRESS of a --catch"
+    )]
+    SkipsUnknownWay,
 }
 
 impl From<ArgumentError> for Stop {

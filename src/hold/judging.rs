@@ -15,6 +15,9 @@ use crate::endpoint::Endpoint;
 pub(super) async fn judge(outcome: Result<u8, Stop>, ports: &Ports, plan: &Plan<'_>) -> Result<u8, Stop> {
     let code = outcome?;
     let mut review = ports.review();
+    for way in &plan.skippable {
+        review.allow_unused(*way);
+    }
     for warning in review.warnings(code == 0) {
         say!("{warning}");
     }

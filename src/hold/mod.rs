@@ -9,6 +9,7 @@
 
 mod arguments;
 mod catch;
+pub(crate) mod checks;
 mod choice;
 mod claim;
 mod flush;
@@ -25,6 +26,7 @@ mod proxies;
 mod running;
 mod say;
 mod signals;
+mod skippable;
 mod strict;
 mod system_calls;
 mod taking;
@@ -96,6 +98,8 @@ struct Plan<'a> {
     direct: Option<Direct>,
     catcher: Option<Catcher>,
     claims: Vec<Claim>,
+    /// The indices of the ways that the job may leave unused.
+    skippable: Vec<usize>,
     /// What the gates have said before the job, each entry with the index of its way.
     writing_reads: Vec<(usize, WritingRead)>,
 }
@@ -288,6 +292,7 @@ impl Plan<'_> {
             // An election has no lease of `hold` that the grace has to fit.
             lease: Lease::new(options.ttl, options.grace.filter(|_| options.identity.is_none()))
                 .map_err(Stop::failed)?,
+            skippable: skippable::ways(&options.skippable, &vias, &catches)?,
             vias,
             claims: claims.collect::<Result<_, _>>()?,
             writing_reads: Vec::new(),

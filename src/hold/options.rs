@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-/// What the user asks for. `cli/hold.rs` describes each option.
+/// What the user asks for. `cli/job/definition.rs` describes each option.
 pub(crate) struct Options {
     /// At least one.
     pub(crate) locks: Vec<Wanted>,
@@ -34,6 +34,8 @@ pub(crate) struct Options {
     pub(crate) claim: Vec<String>,
     pub(crate) strict: bool,
     pub(crate) exact: bool,
+    /// `--may-skip`
+    pub(crate) skippable: Vec<String>,
     pub(crate) no_via: bool,
     pub(crate) command: Vec<OsString>,
 }

@@ -13,6 +13,7 @@ mod elections;
 mod etcd;
 mod follow;
 mod hold;
+mod job_file;
 mod kubernetes;
 mod last_line;
 mod names;

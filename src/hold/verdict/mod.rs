@@ -171,7 +171,8 @@ impl Review {
         if findings.has_overflowed {
             return Some(Verdict::Unknown(Cause::TooManyFailures { way }));
         }
-        (self.has_led && !findings.has_reached_store).then_some(Verdict::Unknown(Cause::NoAnswer { way }))
+        let needs_answer = self.has_led && !findings.is_skipped();
+        (needs_answer && !findings.has_reached_store).then_some(Verdict::Unknown(Cause::NoAnswer { way }))
     }
 
     /// What may have made a job fail, if `hold` has seen it.
@@ -195,7 +196,7 @@ impl Review {
 
     /// The ways that have not led the job to a gate. The job may have written to the store directly.
     fn doubts(&self, has_succeeded: bool) -> impl Iterator<Item = cause::Doubt> {
-        let ways = self.ways.iter().filter(|_| self.has_led);
+        let ways = self.ways.iter().filter(|way| self.has_led && !way.is_skipped());
         ways.filter_map(move |way| way.doubt(has_succeeded))
     }
 
@@ -214,6 +215,11 @@ impl Review {
     /// The gate says after the job that it no longer fences the sessions of this way.
     pub(super) fn note_gap(&mut self, way: usize, gap: Gap) {
         self.ways[way].gap.get_or_insert(gap);
+    }
+
+    /// `--may-skip`: it is no fault if the job has made no connection to this way.
+    pub(super) fn allow_unused(&mut self, way: usize) {
+        self.ways[way].is_skippable = true;
     }
 
     pub(super) fn note_refused_connection(&mut self, why: String) {

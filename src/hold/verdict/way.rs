@@ -39,6 +39,7 @@ pub(super) struct Findings {
     pub(super) label: String,
     kind: WayKind,
     is_used: bool,
+    pub(super) is_skippable: bool,
     /// No gate has confirmed, refused or reset a request.
     is_silent: bool,
     rejections: Vec<Rejection>,
@@ -196,6 +197,7 @@ impl Way {
             label: self.label.clone(),
             kind: self.kind,
             is_used: self.is_used,
+            is_skippable: false,
             is_silent: self.contacts.iter().all(Contact::is_silent),
             rejections: self.contacts.iter().flat_map(Contact::rejections).collect(),
             gap: self.contacts.iter().find_map(|contact| contact.gap.clone()),
@@ -228,6 +230,11 @@ impl Way {
 }
 
 impl Findings {
+    /// A job that has connected has wanted the store, so it still needs an answer.
+    pub(super) fn is_skipped(&self) -> bool {
+        self.is_skippable && !self.is_used
+    }
+
     /// Each with the way's label.
     pub(super) fn rejections(&self) -> impl Iterator<Item = (&str, &Rejection)> {
         self.rejections.iter().map(|rejection| (&*self.label, rejection))

@@ -146,6 +146,19 @@ fn a_way_without_a_connection_is_a_doubt() {
 }
 
 #[test]
+fn a_way_may_be_skipped_only_by_a_job_that_never_connects() {
+    for (connects, wanted) in [(false, "shown"), (true, "unknown: no gate has confirmed")] {
+        let mut job = Job::new(true);
+        if connects {
+            job.connect(1);
+        }
+        let mut review = job.end(true);
+        review.allow_unused(0);
+        assert_is(&review.verdict(), wanted, "");
+    }
+}
+
+#[test]
 fn a_failed_write_is_missing_until_it_is_repeated() {
     check(
         true,

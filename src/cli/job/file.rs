@@ -1,0 +1,135 @@
+//! Joins a job's file with the flags, which override it, and adds the defaults of a file.
+
+use std::path::Path;
+
+use super::keys::{JobKey, KEYS, KeyShape};
+use super::setting::Setting;
+use super::{JobVerb, environment, keys_of, options_of, problems};
+use crate::base::url::Parts;
+use crate::cli::failed::Failed;
+use crate::config::{JobFile, Placed};
+use crate::hold::{Options, checks};
+
+pub(super) fn options<V: JobVerb>(path: &Path, flags: &[Setting]) -> Result<Options, Failed> {
+    let names = Vec::from_iter(KEYS.iter().map(|key| key.name.as_str()));
+    let mut file = JobFile::open(path, &names)?;
+    let folder = environment::enter_folder_of(path)?;
+    if !has(flags, "env_file") && file.place("env_file").is_some() {
+        match file.path("env_file") {
+            Some(written) => environment::load(&folder.join(written.value))?,
+            // Without its variables, the other keys would have problems that aren't theirs.
+            None => file.check()?,
+        }
+    }
+    let mut settings = with_flags::<V>(&mut file, flags);
+    add_defaults(&mut settings, &file);
+    problems::of_settings::<V>(&mut file, &settings);
+    file.check()?;
+    let options = options_of::<V>(&settings)?;
+    problems::of_options(&mut file, &settings, &options);
+    file.check()?;
+    Ok(options)
+}
+
+/// The file's settings that no flag overrides, and then the flags.
+fn with_flags<V: JobVerb>(file: &mut JobFile, flags: &[Setting]) -> Vec<Setting> {
+    let mut settings = Vec::new();
+    // A key that a flag replaces is not read, so its variables needn't be set.
+    let is_read = |key: &&JobKey| key.shape() == KeyShape::Pairs || !has(flags, &key.name);
+    for key in keys_of::<V>()
+        .filter(|key| key.name != "env_file")
+        .filter(is_read)
+    {
+        // The command is the last key, so each `via` is known by then.
+        let vias = settings.iter().chain(flags).filter(|one| one.is("via"));
+        let set_later = Vec::from_iter(
+            vias.map(Setting::pair_name)
+                .chain(checks::own_variables().map(|name| -> &str { name })),
+        );
+        let mut written = read(file, key, &set_later);
+        written.retain(|one| V::takes(&one.key.name) && !flags.iter().any(|flag| overrides(flag, one)));
+        settings.extend(written);
+    }
+    settings.extend_from_slice(flags);
+    settings
+}
+
+fn read(file: &mut JobFile, key: &'static JobKey, set_later: &[&str]) -> Vec<Setting> {
+    let name = &key.name;
+    let values = match key.shape() {
+        KeyShape::Switch => Vec::from_iter(file.switch(name).map(|at| Placed {
+            at,
+            value: String::new(),
+        })),
+        KeyShape::Word(words) => Vec::from_iter(file.word(name, &words)),
+        KeyShape::One => Vec::from_iter(file.one(name)),
+        KeyShape::Several => file.several(name),
+        KeyShape::Pairs => file.pairs(name),
+        KeyShape::Command => file.command(name, set_later),
+        KeyShape::Locks => return read_locks(file, key),
+    };
+    Vec::from_iter(values.into_iter().map(|value| Setting::of_file(key, value)))
+}
+
+/// Each URL before its names, as on the command line.
+fn read_locks(file: &mut JobFile, key: &'static JobKey) -> Vec<Setting> {
+    let of = |name| move |value| Setting::of_file(JobKey::named(name), value);
+    let mut settings = Vec::new();
+    for entry in file.locks(&key.name) {
+        settings.push(Setting::of_file(key, entry.url));
+        settings.extend(entry.names.into_iter().map(of("name")));
+        settings.extend(entry.lock_name.map(of("lock_name")));
+    }
+    for name in ["name", "lock_name"] {
+        if let Some(at) = file.place(name).filter(|_| settings.len() > 1) {
+            let cure = "put it into its lock's entry, as in lock: [{ url: URL, name: NAME }]";
+            file.problem(
+                Some(at),
+                format!("{name} at the top is only for a lock that is one URL; {cure}"),
+            );
+        }
+    }
+    settings
+}
+
+fn overrides(flag: &Setting, written: &Setting) -> bool {
+    match flag.is(&written.key.name) {
+        // The job would reach the other stores directly if one `--via` removed them.
+        true => flag.key.shape() != KeyShape::Pairs || flag.pair_name() == written.pair_name(),
+        // Only another lock can replace the lock.
+        false => flag.conflicts_with(written) && (flag.key.is_service() || !written.key.is_service()),
+    }
+}
+
+/// A default gives way to its key, also if that is `false`, and to each setting that excludes it.
+fn add_defaults(settings: &mut Vec<Setting>, file: &JobFile) {
+    let add = |settings: &mut Vec<Setting>, name: &str, value: &str| {
+        let default = Setting::of_flag(JobKey::named(name), value);
+        let is_excluded = settings.iter().any(|one| one.conflicts_with(&default));
+        if file.place(name).is_none() && !has(settings, name) && !is_excluded {
+            settings.push(default);
+        }
+    };
+    if has(settings, "via") || has(settings, "catch") {
+        add(settings, "strict", "");
+        if has(settings, "strict") {
+            add(settings, "exact", "");
+        }
+    }
+    add(settings, "no_via", "");
+    if !settings.iter().any(needs_short_ttl) {
+        add(settings, "ttl", "60s");
+    }
+}
+
+/// ZooKeeper ends a session after 40 s, unless it is set up for more. `exec:` is asked four times in a ttl, so with a
+/// longer one, a deposed leader would run on for longer.
+fn needs_short_ttl(setting: &Setting) -> bool {
+    let url = setting.text();
+    let is_zookeeper = Parts::split(url).is_some_and(|parts| parts.family() == "zookeeper");
+    setting.key.is_service() && (is_zookeeper || url.starts_with("exec:"))
+}
+
+fn has(settings: &[Setting], name: &str) -> bool {
+    settings.iter().any(|setting| setting.is(name))
+}

@@ -1,0 +1,49 @@
+//! Gives each URL of a lock the names that follow it.
+
+use super::setting::Setting;
+use crate::hold::Wanted;
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum MisplacedName {
+    #[error("with several --lock, put each --name and --lock-name after its --lock")]
+    BeforeLock,
+    #[error("one lock has --lock-name twice; put each after its --lock or --name")]
+    Twice,
+}
+
+pub(super) fn wanted(settings: &[Setting]) -> Result<Vec<Wanted>, MisplacedName> {
+    let mut all = Vec::from_iter(settings.iter().filter(|one| one.key.is_service() || is_name(one)));
+    if all.iter().filter(|one| one.key.is_service()).count() == 1 {
+        // The names of a single URL may also stand before it.
+        all.sort_by_key(|one| is_name(one));
+    }
+    let mut locks: Vec<Wanted> = Vec::new();
+    for setting in all {
+        let value = setting.text().to_owned();
+        match locks.last_mut() {
+            _ if setting.key.is_service() => locks.push(Wanted {
+                url: value,
+                is_in_arguments: setting.at.is_none(),
+                name: None,
+                lock_name: None,
+            }),
+            None => return Err(MisplacedName::BeforeLock),
+            Some(last) if setting.is("name") && last.name.is_none() => last.name = Some(value),
+            Some(last) if setting.is("name") => {
+                let next = Wanted {
+                    name: Some(value),
+                    lock_name: None,
+                    ..last.clone()
+                };
+                locks.push(next);
+            }
+            Some(last) if last.lock_name.is_none() => last.lock_name = Some(value),
+            Some(_) => return Err(MisplacedName::Twice),
+        }
+    }
+    Ok(locks)
+}
+
+pub(super) fn is_name(setting: &Setting) -> bool {
+    setting.is("name") || setting.is("lock_name")
+}

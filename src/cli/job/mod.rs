@@ -1,0 +1,136 @@
+//! The options of a job, for each verb that takes some of them.
+//!
+//! A flag and a key of the job's file both become a [`Setting`]. `file.rs` adds the file's settings to those of the
+//! flags. Only all of them together must be complete, so clap reads them a second time with the whole definition
+//! (`definition.rs`). `keys.rs` derives the keys and their reference from that definition.
+
+mod definition;
+mod environment;
+mod file;
+mod keys;
+mod locks;
+mod problems;
+mod setting;
+
+use std::marker::PhantomData;
+use std::path::PathBuf;
+
+use clap::parser::ValueSource;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, value_parser};
+
+use self::definition::Definition;
+pub(super) use self::keys::reference;
+use self::keys::{JobKey, KEYS};
+use self::setting::{Setting, conflicts};
+use super::failed::Failed;
+use crate::config::Problems;
+use crate::hold::Options;
+
+/// A verb that takes `-f`, and flags of a job.
+pub(super) trait JobVerb {
+    const NAME: &str;
+
+    /// Whether it has the flag of this key. It ignores the other keys of a file.
+    fn takes(key: &str) -> bool;
+}
+
+/// The arguments with which the verb `V` names a job.
+pub(super) struct Job<V> {
+    file: Option<PathBuf>,
+    env_file: Option<PathBuf>,
+    /// In the order of the command line.
+    flags: Vec<Setting>,
+    verb: PhantomData<fn() -> V>,
+}
+
+impl<V: JobVerb> Job<V> {
+    /// Also sets the variables of `env_file`, and enters the folder of the job's file. So call it once, while the
+    /// process has only one thread.
+    pub(super) fn options(&self) -> Result<Options, Failed> {
+        if let Some((_, conflict)) = conflicts(&self.flags).next() {
+            return Err(Failed::wrong(format!("error: {conflict}")));
+        }
+        if let Some(path) = &self.env_file {
+            environment::load(path)?;
+        }
+        match &self.file {
+            Some(path) => file::options::<V>(path, &self.flags),
+            None => options_of::<V>(&self.flags),
+        }
+    }
+}
+
+fn options_of<V: JobVerb>(settings: &[Setting]) -> Result<Options, Failed> {
+    let mut words = setting::words(settings);
+    if !V::takes("command") {
+        // The gate's log shows it as the holder's program.
+        words.extend(["--".into(), format!("fencegate-{}", V::NAME).into()]);
+    }
+    let command = if V::takes("command") {
+        " -- <COMMAND>..."
+    } else {
+        ""
+    };
+    let usage = format!(
+        "fencegate {0} -f <FILE> [OPTIONS]\n       fencegate {0} --lock <URL> [OPTIONS]{command}",
+        V::NAME
+    );
+    let definition = keys::parser()
+        .override_usage(usage)
+        .try_get_matches_from(words)
+        .and_then(|matches| Definition::from_arg_matches(&matches))
+        .map_err(|error| Failed::wrong(super::without_secrets(&error).trim_end()))?;
+    let locks = locks::wanted(settings).map_err(|error| Failed::wrong(format!("error: {error}")))?;
+    Ok(definition.into_options(locks, settings.iter().any(|setting| setting.is("ttl"))))
+}
+
+fn keys_of<V: JobVerb>() -> impl Iterator<Item = &'static JobKey> {
+    KEYS.iter().filter(|key| V::takes(&key.name))
+}
+
+impl<V: JobVerb> Args for Job<V> {
+    fn augment_args(command: Command) -> Command {
+        let file = Arg::new("file")
+            .short('f')
+            .long("file")
+            .value_name("FILE")
+            .value_parser(value_parser!(PathBuf))
+            .help("The job's file. Its keys are the names of these flags, and a flag overrides its key");
+        command.arg(file).args(keys_of::<V>().map(JobKey::unrelated_flag))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl<V: JobVerb> FromArgMatches for Job<V> {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut flags = Vec::new();
+        for key in
+            keys_of::<V>().filter(|key| matches.value_source(key.id()) == Some(ValueSource::CommandLine))
+        {
+            let places = matches.indices_of(key.id()).into_iter().flatten();
+            let values = matches.get_raw(key.id()).into_iter().flatten();
+            flags.extend(places.zip(values.map(|value| Setting::of_flag(key, value))));
+        }
+        flags.sort_by_key(|(place, _)| *place);
+        let path = |id| matches.try_get_one::<PathBuf>(id).ok().flatten().cloned();
+        Ok(Job {
+            file: path("file"),
+            env_file: path("env_file"),
+            flags: flags.into_iter().map(|(_, flag)| flag).collect(),
+            verb: PhantomData,
+        })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|job| *self = job)
+    }
+}
+
+impl From<Problems> for Failed {
+    fn from(problems: Problems) -> Failed {
+        Failed::wrong(problems.to_string())
+    }
+}

@@ -1,0 +1,121 @@
+//! Reports at its line in the job's file what clap or `hold` would refuse later.
+
+use std::error::Error as _;
+
+use clap::Command;
+use clap::builder::Resettable::Reset;
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use super::JobVerb;
+use super::keys::{self, JobKey, KEYS};
+use super::locks::is_name;
+use super::setting::{Setting, conflicts};
+use crate::config::JobFile;
+use crate::hold::{Options, Stop, checks};
+
+pub(super) fn of_settings<V: JobVerb>(file: &mut JobFile, settings: &[Setting]) {
+    // A key with a problem of its own gives no setting, but it isn't missing.
+    let is_given =
+        |key: &JobKey| file.place(&key.name).is_some() || settings.iter().any(|one| one.is(&key.name));
+    let lacks_lock = !KEYS.iter().any(|key| key.is_service() && is_given(key));
+    let lacks_command = V::takes("command") && !is_given(JobKey::named("command"));
+    if lacks_lock {
+        file.problem(
+            None,
+            "the job's file lacks the key \"lock\", as in lock: postgres://job@store/app",
+        );
+    }
+    if lacks_command {
+        file.problem(
+            None,
+            "the job's file lacks the key \"command\", as in command: [./job]",
+        );
+    }
+    let mut parser = keys::parser().mut_args(|flag| flag.required(false).required_unless_present(Reset));
+    for setting in settings
+        .iter()
+        .filter(|one| one.at.is_some() && !one.is("command"))
+    {
+        let for_clap = for_clap(&mut parser, setting, settings);
+        for message in for_clap.into_iter().chain(for_hold(setting)) {
+            file.problem(setting.at, message);
+        }
+    }
+    for (at, message) in conflicts(settings) {
+        file.problem(at, message);
+    }
+    of_names(file, settings);
+}
+
+/// What needs all options together. A problem of flags alone is left to `hold`.
+pub(super) fn of_options(file: &mut JobFile, settings: &[Setting], options: &Options) {
+    let mut report = |names: &[&str], check: fn(&Options) -> Result<(), Stop>| {
+        let place = |name: &&str| settings.iter().find(|one| one.is(name))?.at;
+        if let Some(at) = names.iter().find_map(place)
+            && let Err(stop) = check(options)
+        {
+            file.problem(Some(at), stop.to_string());
+        }
+    };
+    report(&["lock", "barrier", "follow"], checks::locks);
+    report(&["grace", "ttl"], checks::times);
+    report(&["may_skip"], checks::skippable);
+}
+
+/// clap reads the setting alone. It then finds a wrong value, or names the flags that this one needs.
+fn for_clap(parser: &mut Command, setting: &Setting, all: &[Setting]) -> Option<String> {
+    let error = parser.try_get_matches_from_mut([setting.word()]).err()?;
+    match (error.kind(), error.get(ContextKind::InvalidArg)) {
+        (ErrorKind::MissingRequiredArgument, Some(ContextValue::Strings(flags))) => {
+            let is_needed = |key: &&JobKey| {
+                flags
+                    .iter()
+                    .any(|flag| flag.split(' ').next() == Some(&key.flag_name()))
+            };
+            let mut needed = KEYS.iter().filter(is_needed);
+            let missing = needed.find(|key| !all.iter().any(|one| one.is(&key.name)))?;
+            Some(format!(
+                "{setting} needs {}; set that too, or remove {setting}",
+                missing.name
+            ))
+        }
+        (kind, _) => {
+            let why = error.source().map_or(kind.to_string(), ToString::to_string);
+            Some(format!("{setting}: {why}"))
+        }
+    }
+}
+
+fn for_hold(setting: &Setting) -> Option<String> {
+    let check = match setting.key.name.as_str() {
+        "via" => checks::via,
+        "catch" => checks::catch,
+        "direct" => checks::direct,
+        "claim" => checks::claim,
+        "header" => checks::header,
+        _ => return None,
+    };
+    check(setting.text()).err().map(|stop| stop.to_string())
+}
+
+/// A name belongs to the URL before it. But the keys at the top have no order, and none towards the flags.
+fn of_names(file: &mut JobFile, settings: &[Setting]) {
+    let urls = Vec::from_iter(settings.iter().filter(|one| one.key.is_service()));
+    if let [first, _, ..] = urls[..]
+        && let Some(name) = settings
+            .iter()
+            .find(|one| is_name(one) && one.at.is_some() != first.at.is_some())
+    {
+        let message =
+            format!("{name} can't tell which of the several locks it means; give each lock with its names");
+        file.problem(name.at.or(first.at), message);
+    }
+    let count = |name| settings.iter().filter(|one| one.is(name)).count();
+    let is_written = settings.iter().any(|one| one.is("lock_name") && one.at.is_some());
+    if let Some(at) = file.place("lock_name").filter(|_| is_written)
+        && (count("name") > 1 || count("lock_name") > 1)
+    {
+        let cure = "give each lock an entry, as in lock: [{ url: URL, name: NAME, lock_name: NAME }]";
+        file.problem(Some(at), format!("lock_name at the top is for one lock; {cure}"));
+    }
+}

@@ -1,0 +1,274 @@
+//! A file of `NAME=VALUE` lines, as people write it for sh, systemd and docker. It runs nothing and replaces no
+//! variable, and it refuses a value that would need that. No problem shows a part of a line.
+
+use std::path::Path;
+
+use super::text_of_file;
+use crate::config::problem::{Problem, Problems};
+use crate::config::tree::end_of;
+
+/// The variables in the order of the file.
+pub(crate) fn read_env_file(path: &Path) -> Result<Vec<(String, String)>, Problems> {
+    let text = text_of_file(path, "the file of variables")?;
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
+    let (variables, errors) = parse(&text);
+    let problem = |(start, error): (usize, LineError)| Problem {
+        file: path.display().to_string(),
+        at: Some(end_of(&text[..start])),
+        message: error.to_string(),
+    };
+    match errors.is_empty() {
+        true => Ok(variables),
+        false => Err(Problems(errors.into_iter().map(problem).collect())),
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+enum LineError {
+    #[error("this line is not NAME=VALUE; correct it, or make it a comment with #")]
+    NoAssignment,
+    #[error(
+        "this value has $, ` or ~, but hold replaces nothing in this file; write the final value, in single quotes if \
+         it has such a sign"
+    )]
+    Substitution,
+    #[error("sh, systemd and docker read this value differently; put all of it in single quotes")]
+    Ambiguous,
+    #[error("a quote in this value is not closed; close it, or put the value in quotes of the other kind")]
+    OpenQuote,
+    #[error("this value has a NUL character, which no variable can hold; remove it")]
+    Nul,
+}
+
+/// Each error comes with the offset of its line.
+fn parse(text: &str) -> (Vec<(String, String)>, Vec<(usize, LineError)>) {
+    let mut scanner = Scanner {
+        rest: text,
+        variables: Vec::new(),
+    };
+    let mut errors = Vec::new();
+    while !scanner.rest.is_empty() && errors.len() < ERRORS_MAX {
+        let start = text.len() - scanner.rest.len();
+        errors.extend(scanner.line().err().map(|error| (start, error)));
+        scanner.take_until(|sign| sign == '\n');
+        scanner.skip("\n");
+    }
+    (scanner.variables, errors)
+}
+
+struct Scanner<'t> {
+    rest: &'t str,
+    variables: Vec<(String, String)>,
+}
+
+impl<'t> Scanner<'t> {
+    /// Reads up to the end of the line, or to its comment. A value in quotes can have further lines.
+    fn line(&mut self) -> Result<(), LineError> {
+        if self.is_at_end() || self.skip(";") {
+            return Ok(());
+        }
+        if self.skip("export ") || self.skip("export\t") {
+            return self.exports();
+        }
+        let name = self.name()?;
+        self.skip_blanks();
+        if !self.skip("=") {
+            return Err(LineError::NoAssignment);
+        }
+        let value = match self.rest.trim_start_matches(BLANKS).starts_with(QUOTES) {
+            true => {
+                self.skip_blanks();
+                self.shell_word()?
+            }
+            false => self.bare_value()?,
+        };
+        self.set(name, value)?;
+        self.is_at_end().then_some(()).ok_or(LineError::Ambiguous)
+    }
+
+    /// Such a line is written for sh. It can have several variables, and the name of one that was set above.
+    fn exports(&mut self) -> Result<(), LineError> {
+        while !self.is_at_end() {
+            let name = self.name()?;
+            if self.skip("=") {
+                let value = self.shell_word()?;
+                self.set(name, value)?;
+            } else if !self.variables.iter().any(|(known, _)| known == name) {
+                return Err(LineError::NoAssignment);
+            }
+        }
+        Ok(())
+    }
+
+    fn name(&mut self) -> Result<&'t str, LineError> {
+        let name = self.take_until(|sign| !is_in_name(sign));
+        is_name(name).then_some(name).ok_or(LineError::NoAssignment)
+    }
+
+    /// The rest of the line without its comment, as systemd and docker take it.
+    fn bare_value(&mut self) -> Result<String, LineError> {
+        let line = self.take_until(|sign| sign == '\n');
+        let comment = [" #", "\t#"].iter().filter_map(|start| line.find(start)).min();
+        let value = line[..comment.unwrap_or(line.len())].trim_matches(BLANKS);
+        let is_assignment = |word: &str| word.split_once('=').is_some_and(|(name, _)| is_name(name));
+        if value.contains(['$', '`']) || value.starts_with('~') {
+            Err(LineError::Substitution)
+        } else if value.contains(['\'', '"', '\\']) || value.split(BLANKS).skip(1).any(is_assignment) {
+            Err(LineError::Ambiguous)
+        } else {
+            Ok(value.to_owned())
+        }
+    }
+
+    /// One word of sh, whose pieces can have different quotes.
+    fn shell_word(&mut self) -> Result<String, LineError> {
+        if self.rest.starts_with('~') {
+            return Err(LineError::Substitution);
+        }
+        let mut word = String::new();
+        while !self.rest.starts_with([' ', '\t', '\n']) {
+            match self.next_sign() {
+                None => break,
+                Some('\'') => {
+                    word += self.take_until(|sign| sign == '\'');
+                    self.next_sign().ok_or(LineError::OpenQuote)?;
+                }
+                Some('"') => word += &self.double_quoted()?,
+                Some('\\') if self.skip("'") => word.push('\''),
+                Some('$' | '`') => return Err(LineError::Substitution),
+                Some('\\' | ';' | '&' | '|' | '<' | '>' | '(' | ')') => return Err(LineError::Ambiguous),
+                Some(sign) => word.push(sign),
+            }
+        }
+        Ok(word)
+    }
+
+    /// After an error it reads on to the closing quote, so that no line of the value is taken for an assignment.
+    fn double_quoted(&mut self) -> Result<String, LineError> {
+        let mut text = String::new();
+        let mut error = None;
+        loop {
+            match self.next_sign().ok_or(LineError::OpenQuote)? {
+                '"' => return error.map_or(Ok(text), Err),
+                '$' | '`' => error = Some(LineError::Substitution),
+                '\\' => match self.next_sign() {
+                    Some(sign @ ('"' | '\\' | '$' | '`')) => text.push(sign),
+                    _ => error = Some(LineError::Ambiguous),
+                },
+                sign => text.push(sign),
+            }
+        }
+    }
+
+    fn set(&mut self, name: &str, value: String) -> Result<(), LineError> {
+        if value.contains('\0') {
+            return Err(LineError::Nul);
+        }
+        self.variables.push((name.to_owned(), value));
+        Ok(())
+    }
+
+    /// Skips blanks, and says whether the line has at most a comment left.
+    fn is_at_end(&mut self) -> bool {
+        self.skip_blanks();
+        self.rest.is_empty() || self.rest.starts_with(['\n', '#'])
+    }
+
+    fn skip_blanks(&mut self) {
+        self.rest = self.rest.trim_start_matches(BLANKS);
+    }
+
+    fn skip(&mut self, text: &str) -> bool {
+        self.rest
+            .strip_prefix(text)
+            .map(|rest| self.rest = rest)
+            .is_some()
+    }
+
+    fn next_sign(&mut self) -> Option<char> {
+        let mut signs = self.rest.chars();
+        let sign = signs.next();
+        self.rest = signs.as_str();
+        sign
+    }
+
+    fn take_until(&mut self, is_end: impl Fn(char) -> bool) -> &'t str {
+        let (taken, rest) = self
+            .rest
+            .split_at(self.rest.find(is_end).unwrap_or(self.rest.len()));
+        self.rest = rest;
+        taken
+    }
+}
+
+fn is_name(text: &str) -> bool {
+    text.starts_with(|first: char| !first.is_ascii_digit()) && text.chars().all(is_in_name)
+}
+
+fn is_in_name(sign: char) -> bool {
+    sign.is_ascii_alphanumeric() || sign == '_'
+}
+
+const BLANKS: [char; 2] = [' ', '\t'];
+const QUOTES: [char; 2] = ['\'', '"'];
+const ERRORS_MAX: usize = 100;
+
+#[cfg(test)]
+mod tests {
+    use super::{LineError, parse};
+
+    #[test]
+    fn lines_for_sh_systemd_and_docker_give_their_values() {
+        for (text, wanted) in [
+            ("A=b", "A=b"),
+            ("# x\n; y\n\n  A=b  \n", "A=b"),
+            ("A = b c", "A=b c"),
+            ("A=\nB= # none\nC=''", "A=|B=|C="),
+            ("A=b#c # d", "A=b#c"),
+            ("A=#b", "A=#b"),
+            ("A=x://h/d?a=1&b=2;c", "A=x://h/d?a=1&b=2;c"),
+            ("A='$b \"c\" \\n' # d", "A=$b \"c\" \\n"),
+            (r#"A="b \"c\" \$d \\ 'e' #f""#, r#"A=b "c" $d \ 'e' #f"#),
+            (r#"A='it'\''s'"'""#, "A=it's'"),
+            ("A='b\nC=d'\nE=ü", "A=b\nC=d|E=ü"),
+            ("export A=b C='d e'\tF= # g", "A=b|C=d e|F="),
+            ("A=b\nexport A\nexported=c", "A=b|exported=c"),
+        ] {
+            let (variables, errors) = parse(text);
+            let all = Vec::from_iter(variables.iter().map(|(name, value)| format!("{name}={value}")));
+            assert_eq!((all.join("|").as_str(), errors), (wanted, vec![]), "{text}");
+        }
+    }
+
+    #[test]
+    fn what_has_no_sure_reading_is_refused() {
+        let no_assignments = ["word", "set -a", "1A=b", "A-B=c", "A: b", "export A=b c", "=b"];
+        let substitutions = [
+            "A=$(id)",
+            "A=$B:c",
+            "A=\"${B}\nc\"",
+            "A=`id`",
+            "A=~/b",
+            "export A=$B",
+        ];
+        let ambiguous = [
+            "A=b C=d",
+            "A=it's",
+            "A=b\\",
+            "A=\"b\\n\"",
+            "A='b' c",
+            "export A=b&c",
+        ];
+        for (texts, error) in [
+            (&no_assignments[..], LineError::NoAssignment),
+            (&substitutions, LineError::Substitution),
+            (&ambiguous, LineError::Ambiguous),
+            (&["A='b\nC=d", "A=\"b"], LineError::OpenQuote),
+            (&["A=b\0"], LineError::Nul),
+        ] {
+            for text in texts {
+                assert_eq!(parse(&format!("Z=1\n{text}\n")).1, [(4, error)], "{text}");
+            }
+        }
+    }
+}
