@@ -12,6 +12,7 @@ mod failed;
 mod fences;
 mod gate_user;
 mod generate;
+mod groups;
 mod guard;
 mod health;
 mod hold;
@@ -124,7 +125,7 @@ pub fn run() -> ExitCode {
 }
 
 fn command() -> Command {
-    examples::add_to(Arguments::command())
+    groups::add_to(examples::add_to(Arguments::command()))
 }
 
 /// Lets every path begin with `~/`. A shell doesn't replace it in `--config=~/x`, and systemd never does.

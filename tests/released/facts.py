@@ -93,7 +93,7 @@ def commands(stage, words=()):
             section = line or section
             continue
         head = re.split(r"  +", line.strip())[0]
-        if section == "Commands:" and head != "help":
+        if section.startswith("Commands") and head != "help":
             yield from commands(stage, [*words, head])
         elif section == "Arguments:":
             position += 1

@@ -1,0 +1,55 @@
+//! `fencegate --help` lists the commands by task. clap has only one list, so this writes the template of that help.
+
+use std::fmt::Write;
+
+use clap::Command;
+
+/// Each heading with its commands. `tests/released/facts.py` knows such a heading by its first word.
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Commands to run a job", &["hold"]),
+    (
+        "Commands to protect a store",
+        &["init", "lock-down", "guard", "verify", "bypass"],
+    ),
+    ("Commands to run a gate", &["serve", "check", "reload", "health"]),
+    (
+        "Commands to look into a gate",
+        &["fences", "traffic", "explain", "store"],
+    ),
+    ("Commands to learn more", &["demo", "schema", "generate"]),
+];
+
+pub(super) fn add_to(program: Command) -> Command {
+    let header = program.get_styles().get_header();
+    let literal = program.get_styles().get_literal();
+    let mut template = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
+    for (heading, names) in GROUPS {
+        let _infallible = writeln!(template, "{header}{heading}:{header:#}");
+        // A build may lack the demo.
+        for verb in names.iter().filter_map(|name| program.find_subcommand(name)) {
+            let name = verb.get_name();
+            let about = verb.get_about().unwrap_or_default();
+            let _infallible = writeln!(template, "  {literal}{name:<9}{literal:#}  {about}");
+        }
+        template.push('\n');
+    }
+    let _infallible = write!(template, "{header}Options:{header:#}\n{{options}}{{after-help}}");
+    program.help_template(template)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_help_lists_each_public_command_once() {
+        let help = super::super::command().render_help().to_string();
+        for verb in super::super::command().get_subcommands() {
+            let lines = help.matches(&format!("\n  {} ", verb.get_name()));
+            assert_eq!(
+                lines.count(),
+                usize::from(!verb.is_hide_set()),
+                "{}",
+                verb.get_name()
+            );
+        }
+    }
+}
