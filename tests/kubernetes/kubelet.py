@@ -157,7 +157,8 @@ class Pod:
         mounts = [(str(source), target, True) for target, source in image.items()]
         mounts.append((str(self.folder / "hosts"), "/etc/hosts", True))
         for one in sorted(container.get("volumeMounts", []), key=lambda one: one["mountPath"]):
-            mounts.append((str(self.volumes[one["name"]].folder), one["mountPath"], one.get("readOnly", False)))
+            source = self.volumes[one["name"]].folder / one.get("subPath", "")
+            mounts.append((str(source), one["mountPath"], one.get("readOnly", False)))
         security = self.spec["securityContext"] | container["securityContext"]
         return {
             "root": str(self.folder / "root"),

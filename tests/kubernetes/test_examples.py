@@ -68,11 +68,11 @@ def the_cronjob_writes_under_its_lease_and_the_gate_confirms_the_number(namespac
     assert namespace.gates() == old
 
 
-def start_job(namespace, name, script, without=None):
-    """Starts a run of the CronJob, which gets its own Lease. It leaves out the option `without`. Returns its pod."""
+def start_job(namespace, name, script, key=""):
+    """Starts a run of the CronJob, which gets its own Lease. Its file also has the line `key`. Returns its pod."""
     text = CRONJOB.read_text().replace("/app/nightly", "/app/job").replace("nightly", name)
     kubelet.IMAGES[f"registry.example/{name}"] = {"/app/job": file(namespace, name, script)}
-    namespace.kubectl("apply", "-f", "-", text=re.sub(f" *- {without}=.*\n", "", text) if without else text)
+    namespace.kubectl("apply", "-f", "-", text=text.replace("    at_most:", f"    {key}\n    at_most:"))
     namespace.kubectl("create", "job", name, f"--from=cronjob/{name}")
     return until("the job's pod", lambda: [pod for pod in namespace.pods(None) if pod.name.startswith(name)])[0]
 
@@ -95,14 +95,14 @@ def cut_before_a_renewal(namespace, pod, lease, seconds):
 
 
 @test()
-def the_cronjob_outlasts_12_seconds_without_the_api_server_and_the_default_ttl_does_not(namespace):
+def the_cronjob_outlasts_12_seconds_without_the_api_server_and_a_ttl_of_15_seconds_does_not(namespace):
     namespace.helm("install", given=values())
     namespace.gates()
     work = 'while not os.path.exists("/fencegate/done"):\n    write()\n    time.sleep(1)\n'
 
-    def outcome(name, without):
+    def outcome(name, key):
         path = f"/{namespace.name}-{name}/1"
-        pod = start_job(namespace, name, WRITE.format(path=path) + work, without)
+        pod = start_job(namespace, name, WRITE.format(path=path) + work, key)
         until("the first write", lambda: WRITES[path])
         cut_before_a_renewal(namespace, pod, name, 12)
         (pod.volumes["fencegate"].folder / "done").touch()
@@ -110,7 +110,7 @@ def the_cronjob_outlasts_12_seconds_without_the_api_server_and_the_default_ttl_d
         return pod.exits[-1]
 
     with ThreadPoolExecutor() as pool:
-        assert list(pool.map(outcome, ["patient", "hasty"], [None, "--ttl"])) == [0, 76]
+        assert list(pool.map(outcome, ["patient", "hasty"], ["", "ttl: 15s"])) == [0, 76]
 
 
 @test()

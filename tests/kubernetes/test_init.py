@@ -33,15 +33,19 @@ def redis_set(host, address, port, token):
 
 def run_job(host, namespace):
     """Runs the example's CronJob with both stores. Returns its pod."""
-    cronjob, *rights = yaml.safe_load_all((REPOSITORY / "packaging/kubernetes/cronjob.yaml").read_text())
+    cronjob, config_map, *rights = yaml.safe_load_all((REPOSITORY / "packaging/kubernetes/cronjob.yaml").read_text())
     (container,) = cronjob["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"]
     service = f"fencegate.{namespace.name}.svc"
-    vias = [f"--via=AWS_ENDPOINT_URL_S3=http://{service}:{host.port('s3')}"]
-    vias += [f"--via=REDIS_URL=redis://{service}:{host.port('redis')}"]
-    container["command"] = [word for word in container["command"][:-1] if not word.startswith("--via")] + [*vias, "--"]
-    container |= {"image": "fencegate", "args": ["sh", "-ec", JOB]}
+    job = yaml.safe_load(config_map["data"]["nightly.yaml"])
+    job["via"] = {
+        "AWS_ENDPOINT_URL_S3": f"http://{service}:{host.port('s3')}",
+        "REDIS_URL": f"redis://{service}:{host.port('redis')}",
+    }
+    job["command"] = ["sh", "-ec", JOB]
+    config_map["data"]["nightly.yaml"] = yaml.dump(job)
+    container["image"] = "fencegate"
     container["env"] = [{"name": name, "value": value} for name, value in LOGINS.items()]
-    namespace.kubectl("apply", "-f", "-", text=yaml.dump_all([cronjob, *rights]))
+    namespace.kubectl("apply", "-f", "-", text=yaml.dump_all([cronjob, config_map, *rights]))
     namespace.kubectl("create", "job", "run", "--from=cronjob/nightly")
     return until("the job's end", lambda: [pod for pod in namespace.pods(None) if pod.ended])[0]
 
