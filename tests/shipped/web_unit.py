@@ -24,6 +24,7 @@ def follow(guide, jobs):
     first, second = jobs
     for machine in jobs:
         machine.write(f"{UNITS}/web.service", guide.text("# web.service\n"))
+        machine.write("/srv/web/web.yaml", guide.text("# /srv/web/web.yaml\n"))
         machine.write("/srv/web/app.py", APP)
         machine.write("/home/job/.pgpass", f"store:5432:app_locks:job:{PASSWORD}\n")
         sh(machine, "chmod 600 ~job/.pgpass; chown -R job: /srv/web ~job")
