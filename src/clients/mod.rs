@@ -1,6 +1,7 @@
 //! The one client of each outside service, for our own requests. The gates, the locks and the commands share them.
 
 pub(crate) mod aws;
+mod connection_end;
 mod error;
 pub(crate) mod etcd;
 pub(crate) mod http;
@@ -12,6 +13,7 @@ pub(crate) mod versions;
 pub(crate) mod warnings;
 mod xml;
 
+pub(crate) use self::connection_end::ConnectionEnd;
 pub(crate) use self::error::{ClientError, Rejection, in_time, within};
 use crate::endpoint::Endpoint;
 pub(crate) use crate::endpoint::variable;

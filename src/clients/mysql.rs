@@ -13,6 +13,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpStream, ToSocketAddrs, UnixStream};
 
 pub(crate) use self::relay::has_automatic_certificate;
+use super::ConnectionEnd;
 use crate::endpoint::Endpoint;
 use crate::endpoint::tls::Mode;
 use crate::net::{Stream, dial_with};
@@ -72,14 +73,15 @@ pub(crate) fn at_local_port(port: u16) -> OptsBuilder {
 /// With `patience`, the addresses of a name are tried as in [`dial_with`]. Without it, one is tried after the other, also
 /// behind a silent one.
 pub(crate) async fn log_in(options: Opts, patience: Option<Duration>) -> Result<Conn, Error> {
-    log_in_with(options, TlsNeed::Required, patience).await
+    let (connection, _end) = log_in_with(options, TlsNeed::Required, patience).await?;
+    Ok(connection)
 }
 
 pub(crate) async fn log_in_with(
     options: Opts,
     need: TlsNeed,
     patience: Option<Duration>,
-) -> Result<Conn, Error> {
+) -> Result<(Conn, ConnectionEnd), Error> {
     if let Some(path) = options.socket() {
         let server = Stream::unix(UnixStream::connect(path).await?);
         return Box::pin(relay::log_in(server, &options, need)).await;
@@ -101,7 +103,11 @@ pub(crate) async fn log_in_with(
     dial_with(name, patience, attempt).await?
 }
 
-async fn over_tcp(options: &Opts, need: TlsNeed, address: impl ToSocketAddrs) -> Result<Conn, Error> {
+async fn over_tcp(
+    options: &Opts,
+    need: TlsNeed,
+    address: impl ToSocketAddrs,
+) -> Result<(Conn, ConnectionEnd), Error> {
     let socket = TcpStream::connect(address).await?;
     socket.set_nodelay(true)?;
     if let Some(time) = options.tcp_keepalive() {

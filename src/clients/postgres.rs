@@ -18,6 +18,7 @@ use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 use tokio_postgres::{CancelToken, Client, Config, Error};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use super::ConnectionEnd;
 use crate::base::Buf;
 use crate::endpoint::tls::{Mode, Tls};
 use crate::net::as_libpq::{self, Checked, UnfitOption};
@@ -32,6 +33,7 @@ pub(crate) struct Connection {
     pub(crate) has_tls: bool,
     /// After a drop, its task waits for open statements and says goodbye. Otherwise the socket is closed at once.
     pub(crate) ends_gracefully: bool,
+    pub(crate) end: ConnectionEnd,
     task: AbortHandle,
 }
 
@@ -91,9 +93,12 @@ pub(crate) async fn log_in(config: &Config, stream: Stream) -> Result<Connection
     let (client, connection) = config.connect_raw(Channel::new(stream), NoHandshake).await?;
     let version = connection.parameter("server_version").unwrap_or_default();
     let major = version.split(|sign: char| !sign.is_ascii_digit()).next();
+    let version = major.and_then(|major| major.parse().ok()).unwrap_or_default();
+    let (end, connection) = ConnectionEnd::of(connection);
     Ok(Connection {
         client,
-        version: major.and_then(|major| major.parse().ok()).unwrap_or_default(),
+        version,
+        end,
         has_tls,
         ends_gracefully: false,
         task: tokio::spawn(connection).abort_handle(),

@@ -6,7 +6,7 @@ use std::collections::HashSet;
 use super::presented::encoded;
 use super::{Options, Stop, Wanted};
 use crate::decide::rules::{LIST_BYTES_MAX, LOCKS_MAX, NAME_BYTES_MAX};
-use crate::locks::{self, Contender, Election, Identity, IdentityError, OpenError, Opened, Rank};
+use crate::locks::{self, Contender, Election, Identity, IdentityError, OpenError, Opened, Rank, Request};
 
 /// One lock, ready to be taken.
 pub(super) struct Chosen {
@@ -15,6 +15,7 @@ pub(super) struct Chosen {
     pub(super) name: Option<String>,
     /// For messages: `the lock`, and its name if there are several.
     pub(super) shown: String,
+    pub(super) wanted: Wanted,
     rank: Option<Rank>,
 }
 
@@ -40,6 +41,8 @@ pub(crate) enum ChoiceError {
     },
     #[error("--follow has only one --name")]
     SeveralElections,
+    #[error("--lease is for a lock in PostgreSQL or MySQL; leave it out, because no other lock needs it")]
+    LeaseWithoutDatabase,
     #[error("a barrier has only one --name")]
     SeveralBarriers,
     #[error("{count} locks are too many; hold takes at most {LOCKS_MAX}. One lock can guard many resources")]
@@ -89,7 +92,7 @@ pub(super) fn follow(options: &Options, pattern: &str) -> Result<(Followed, Vec<
         warnings
             .push("--identity matches every process, so the command can get another leader's token".into());
     }
-    let (election, own_name) = locks::follow(&wanted.url, wanted.name.as_deref(), identity, &mut warnings)?;
+    let (election, own_name) = locks::follow(&wanted.request(options), identity, &mut warnings)?;
     let name = wanted.name_for_gate(options, own_name)?;
     Ok((Followed { election, name }, warnings))
 }
@@ -117,6 +120,14 @@ pub(super) fn open(options: &Options) -> Result<(Vec<Chosen>, Vec<String>), Choi
                 error: Box::new(error),
             },
         })?);
+    }
+    if options.uses_leases
+        && !options
+            .locks
+            .iter()
+            .any(|wanted| wanted.request(options).can_be_lease())
+    {
+        return Err(ChoiceError::LeaseWithoutDatabase);
     }
     // An election has no rank, and comes first: a machine that doesn't lead must not keep a lock from the leader.
     all.sort_by(|one, other| (&one.rank, &one.name).cmp(&(&other.rank, &other.name)));
@@ -171,18 +182,26 @@ impl Wanted {
             lock: opened.lock,
             name,
             shown,
+            wanted: self.clone(),
             rank: opened.rank,
         })
     }
 
-    fn open_named(&self, options: &Options) -> Result<Opened, OpenError> {
-        locks::open_named(
-            &self.url,
-            self.name.as_deref(),
-            options.parties,
-            options.ttl,
-            options.command_ttl_max,
-        )
+    /// A new client.
+    pub(super) fn open_named(&self, options: &Options) -> Result<Opened, OpenError> {
+        locks::open_named(&self.request(options))
+    }
+
+    fn request(&self, options: &Options) -> Request<'_> {
+        Request {
+            url: &self.url,
+            is_in_arguments: self.is_in_arguments,
+            name: self.name.as_deref(),
+            parties: options.parties,
+            wants_lease: options.uses_leases,
+            ttl: options.ttl,
+            command_ttl_max: options.command_ttl_max,
+        }
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::cell::Cell;
 use std::future::pending;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,15 +17,18 @@ use super::say::say;
 use super::signals::Signals;
 use crate::base::Moment;
 use crate::base::clock::boot_now;
-use crate::locks::{Lease, Lock, Next, Trouble};
+use crate::locks::{Contender, Lease, Next, Trouble};
 
 /// Keeps the locks that were taken. They are renewed only while one of its functions is awaited.
 #[derive(Default)]
 pub(super) struct Renewals<'a> {
     /// One future for each lock and for the whole time, so that no renewal is dropped in the middle.
     renewing: FuturesUnordered<LocalBoxFuture<'a, Loss>>,
-    leases: Vec<Rc<Cell<Lease>>>,
+    leases: Vec<SharedLease>,
 }
+
+/// It outlives its [`Renewals`].
+pub(super) type SharedLease = Rc<Cell<Lease>>;
 
 /// A lock can't be kept.
 #[derive(Debug, thiserror::Error)]
@@ -39,8 +43,9 @@ pub(super) struct Loss {
 }
 
 impl<'a> Renewals<'a> {
-    pub(super) fn add(&mut self, chosen: &'a mut Chosen, lease: Lease) {
-        let (index, lease) = (self.leases.len(), Rc::new(Cell::new(lease)));
+    pub(super) fn add(&mut self, chosen: &'a mut Chosen, lease: &SharedLease) {
+        let index = self.leases.len();
+        let lease = Rc::clone(lease);
         self.leases.push(Rc::clone(&lease));
         self.renewing.push(Box::pin(async move {
             let why = renew(&mut *chosen.lock, &lease).await;
@@ -73,6 +78,18 @@ impl<'a> Renewals<'a> {
         }
     }
 
+    /// Renews the locks during a step that a lost lock doesn't stop.
+    pub(super) async fn during<T>(&mut self, step: impl Future<Output = T>) -> T {
+        let mut step = pin!(step);
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut step => return done,
+                _found_again_later = self.loss() => {}
+            }
+        }
+    }
+
     /// Keeps the locks after the command has ended. A signal or a lost lock cuts that short.
     pub(super) async fn keep_until(&mut self, end: Moment, signals: &mut Signals) {
         let waiting = async {
@@ -91,7 +108,7 @@ impl<'a> Renewals<'a> {
     }
 }
 
-async fn renew(lock: &mut dyn Lock, shared: &Cell<Lease>) -> Trouble {
+async fn renew(lock: &mut dyn Contender, shared: &Cell<Lease>) -> Trouble {
     let mut lease = shared.get();
     let late = Trouble::Away(lease.lateness().into());
     let mut trouble = None;
@@ -102,7 +119,7 @@ async fn renew(lock: &mut dyn Lock, shared: &Cell<Lease>) -> Trouble {
         match lease.next(boot_now()) {
             // The runtime's clock stops while the machine is suspended. After a long sleep the lease could be
             // over.
-            Next::Wait(wait) => sleep(wait.min(LOOK_AGAIN)).await,
+            Next::Wait(wait) => drop(timeout(wait.min(LOOK_AGAIN), lock.until_cut()).await),
             Next::Renew => match timeout(lease.patience(boot_now()), lock.keep()).await {
                 Ok(Ok(asked_at)) => {
                     lease.answered(asked_at, boot_now());

@@ -80,7 +80,7 @@ fn name_of(lock: &Wanted, options: &Options) -> String {
 }
 
 /// A URL in the place of a name can have a password.
-fn may_be_secret(name: &str) -> bool {
+pub(super) fn may_be_secret(name: &str) -> bool {
     name.contains("://") || has_secret_inside(name)
 }
 

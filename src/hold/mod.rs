@@ -1,10 +1,11 @@
 //! `fencegate hold`: runs a command while it holds a lock, and adds the lock's token to every write of the
 //! command. The command needs no change.
 //!
-//! [`hold`] takes the locks one after the other (`choice.rs`, `taking.rs`), and renews them from then on
+//! [`hold`] takes the locks one after the other (`choice.rs`, `holding.rs`, `taking.rs`), and renews them from then on
 //! (`keeping.rs`). With all of them (`running.rs`), it opens the local ports (`via.rs`), makes the claims
 //! (`claim.rs`) and runs the command (`job.rs`). If a lock is lost, it closes the ports first, and then ends the
 //! command. If the command ends by itself, `verdict/` decides whether its exit code 0 stays.
+//! `recording.rs` notes the run beside the locks, and `status.rs` reads that.
 //! With `--follow` it takes no lock, and reads the command's own election (`following.rs`, `term.rs`).
 
 mod arguments;
@@ -14,6 +15,7 @@ mod choice;
 mod claim;
 mod flush;
 mod following;
+mod holding;
 mod job;
 mod judging;
 mod keeping;
@@ -23,10 +25,12 @@ mod presented;
 mod printable;
 mod processes;
 mod proxies;
+mod recording;
 mod running;
 mod say;
 mod signals;
 mod skippable;
+mod status;
 mod strict;
 mod system_calls;
 mod taking;
@@ -40,27 +44,22 @@ use std::collections::HashSet;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
 use self::arguments::ArgumentError;
 use self::catch::{Catch, Catcher, Direct};
-use self::choice::Chosen;
 use self::claim::Claim;
-use self::keeping::{Loss, Renewals};
-use self::last_line::{add_other_holders, last_line};
+use self::last_line::last_line;
 pub(crate) use self::options::{Options, Receivers, Wanted};
-use self::presented::{HOLDER_FIELD, Held, LIST_FIELD, NAME_FIELD};
+use self::presented::{HOLDER_FIELD, LIST_FIELD, NAME_FIELD};
 use self::running::run_under_locks;
 use self::say::say;
 use self::signals::{Signals, exit_code_of};
-use self::taking::{NotTaken, give_up, release_all, take, wait_for_others};
+pub(crate) use self::status::{Report, holder_text, read_status};
 use self::term::Term;
 pub(crate) use self::trial::{Token, Trial};
 pub(crate) use self::upstream::leads_to;
 use self::verdict::Strictness;
 use self::via::Via;
 pub(crate) use self::via::{NoReport, OwnPort, Question};
-use crate::base::clock::boot_now;
 use crate::decide::rules::is_field_name;
 use crate::endpoint::Endpoint;
 use crate::locks::Lease;
@@ -75,18 +74,12 @@ pub(crate) struct Stop {
     message: String,
     /// The gate may not have got all writes yet. So the lock is not released, and ends with its ttl.
     keeps_lock: bool,
+    /// Another process has the lock, and the user has asked to skip such a run.
+    is_skip: bool,
     /// The index of the lock that was lost.
     lost: Option<usize>,
     /// The token, or the list of tokens, that `hold` had by then.
     token: Option<String>,
-}
-
-/// Why one attempt to take all locks has failed.
-enum Attempt {
-    /// It has not got the lock with this index.
-    NotTaken(usize, NotTaken),
-    /// It has lost a lock while it waited for the one with this index.
-    Lost(usize, Loss),
 }
 
 /// The options, checked before `hold` takes the lock.
@@ -107,6 +100,9 @@ struct Plan<'a> {
 /// Runs a command under a lock.
 pub(crate) fn run(options: &Options) -> ExitCode {
     say::begin(&options.locks);
+    if options.skips_if_busy {
+        say::defer();
+    }
     let mut was_group_interrupted = false;
     // The runtime has only this thread. The kernel kills the command when this thread ends, because the
     // thread has started it.
@@ -120,6 +116,10 @@ pub(crate) fn run(options: &Options) -> ExitCode {
                 outcome
             };
             holding.await.unwrap_or_else(|stop| {
+                if stop.is_skip {
+                    say::discard();
+                    return 0;
+                }
                 say!("{}", last_line(&stop, options));
                 stop.exit_code
             })
@@ -158,113 +158,12 @@ async fn hold(options: &Options, signals: &mut Signals) -> Result<u8, Stop> {
     };
     let code = match &options.identity {
         Some(pattern) => following::follow(pattern, &plan, signals).await,
-        None => {
-            under_locks(&plan, signals, async |renewals, held, signals| {
-                run_under_locks(renewals, held, &plan, signals).await
-            })
-            .await
-        }
+        None => run_under_locks(&plan, signals).await,
     };
     if let Some(catcher) = &plan.catcher {
         catcher.after_job();
     }
     code
-}
-
-/// Takes all locks, does the work, and releases them.
-async fn under_locks<T>(
-    plan: &Plan<'_>,
-    signals: &mut Signals,
-    work: impl AsyncFnOnce(Renewals<'_>, &[Held], &mut Signals) -> Result<T, Stop>,
-) -> Result<T, Stop> {
-    let options = plan.options;
-    let (mut locks, warnings) = choice::open(options)?;
-    for warning in warnings {
-        say!("warning: {warning}");
-    }
-    let waits_since = Instant::now();
-    let (mut outcome, held) = loop {
-        let failed = match attempt(&mut locks, plan, waits_since, signals).await {
-            Ok((renewals, held)) => break (work(renewals, &held, signals).await, held),
-            Err(failed) => failed,
-        };
-        match failed {
-            Attempt::NotTaken(at, why) => {
-                give_up(&mut locks[..=at]).await;
-                return Err(why.explain(&mut locks[at], options).await);
-            }
-            Attempt::Lost(at, loss) => {
-                // To take only this lock again would break the order.
-                release_all(&mut locks[..=at], |index| index == loss.index || index == at).await;
-                if options.once {
-                    return Err(Stop::new(
-                        LOST,
-                        format!("the command was not started, because {loss}"),
-                    ));
-                }
-                say!("beginning again with the first lock, because {loss}");
-                (locks, _) = choice::open(options)?;
-            }
-        }
-    };
-    if let Err(
-        stop @ Stop {
-            token: Some(_),
-            keeps_lock: false,
-            ..
-        },
-    ) = &mut outcome
-        && options.parties.is_none()
-    {
-        add_other_holders(stop, &mut locks, &held).await;
-    }
-    let stop = outcome.as_ref().err();
-    if stop.is_some_and(|stop| stop.keeps_lock) {
-        return outcome;
-    }
-    // After a refusal, a single lock is probably lost too.
-    let is_only_one_lost = locks.len() == 1 && stop.is_some_and(|stop| stop.exit_code == LOST);
-    let lost = stop.and_then(|stop| stop.lost);
-    if !release_all(&mut locks, |index| is_only_one_lost || lost == Some(index)).await {
-        return outcome;
-    }
-    let others = wait_for_others(&mut *locks[0].lock, signals).await;
-    outcome.and_then(|code| others.map(|()| code))
-}
-
-/// Takes the locks in their order. It releases none.
-async fn attempt<'l>(
-    locks: &'l mut [Chosen],
-    plan: &Plan<'_>,
-    waits_since: Instant,
-    signals: &mut Signals,
-) -> Result<(Renewals<'l>, Vec<Held>), Attempt> {
-    let mut renewals = Renewals::default();
-    let mut held = Vec::new();
-    for (at, chosen) in locks.iter_mut().enumerate() {
-        let taken = tokio::select! {
-            biased;
-            loss = renewals.loss() => return Err(Attempt::Lost(at, loss)),
-            taken = take(chosen, plan.options, waits_since, signals) => match taken {
-                Ok(taken) => taken,
-                Err(why) => return Err(Attempt::NotTaken(at, why)),
-            },
-        };
-        held.push(Held {
-            name: chosen.name.clone(),
-            number: taken.number,
-        });
-        let mut lease = plan.lease;
-        if chosen.lock.restarts_slowly() {
-            lease.renew_early();
-        }
-        if chosen.is_command() {
-            lease.for_command(plan.options.command_ttl_max);
-        }
-        lease.answered(taken.asked_at, boot_now());
-        renewals.add(chosen, lease);
-    }
-    Ok((renewals, held))
 }
 
 impl Plan<'_> {
@@ -346,6 +245,7 @@ impl Stop {
             exit_code,
             message: message.into(),
             keeps_lock: false,
+            is_skip: false,
             lost: None,
             token: None,
         }

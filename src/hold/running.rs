@@ -6,36 +6,48 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
+use super::holding::Holding;
 use super::job::{Job, Rest, TimeLimit};
 use super::judging::judge;
 use super::keeping::Renewals;
-use super::presented::{Held, Presented};
+use super::presented::Presented;
+use super::recording::Recording;
 use super::say::say;
 use super::signals::{Signal, Signals};
 use super::term::Term;
 use super::via::Ports;
 use super::{LOST, Plan, Stop, TIMED_OUT, proxies, strict};
+use crate::base::Moment;
 use crate::base::clock::boot_now;
 
-/// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
-/// closed and the command has ended.
-pub(super) async fn run_under_locks(
-    renewals: Renewals<'_>,
-    held: &[Held],
-    plan: &Plan<'_>,
-    signals: &mut Signals,
-) -> Result<u8, Stop> {
-    let presented = Presented::new(held, plan.options);
-    let term = Arc::new(Term::of(presented, &plan.options.command[0]));
-    let outcome = run_in_term(renewals, &term, plan, signals).await;
-    outcome.map_err(|stop| stop.during(&term))
+/// Takes all locks, runs the command, and releases them.
+pub(super) async fn run_under_locks(plan: &Plan<'_>, signals: &mut Signals) -> Result<u8, Stop> {
+    let options = plan.options;
+    let mut holding = Holding::take(plan, signals).await?;
+    if options.skips_if_busy && options.at_most.is_none() {
+        say!("warning: if this job hangs, all later runs are skipped without a word; give it --at-most");
+    }
+    let recording = Recording::begin(&mut holding).await;
+    let (renewals, held) = holding.renewals();
+    let term = Arc::new(Term::of(Presented::new(held, options), &options.command[0]));
+    let mut kept_until = None;
+    let outcome = run_in_term(renewals, &term, plan, signals, &mut kept_until).await;
+    let outcome = outcome.map_err(|stop| stop.during(&term));
+    recording.end(&mut holding, &outcome).await;
+    if let Some(end) = kept_until {
+        holding.renewals().0.keep_until(end, signals).await;
+    }
+    holding.release(outcome, options, signals).await
 }
 
+/// Makes the claims and runs the command, and renews the locks meanwhile. When it returns, the ports are
+/// closed and the command has ended. `kept_until` gets the end of `--at-least`, if that counts for this run.
 async fn run_in_term(
     mut renewals: Renewals<'_>,
     term: &Arc<Term>,
     plan: &Plan<'_>,
     signals: &mut Signals,
+    kept_until: &mut Option<Moment>,
 ) -> Result<u8, Stop> {
     let mut ports = open_ports(plan, term)?;
     let mut job = None;
@@ -47,12 +59,8 @@ async fn run_in_term(
             ports.close().await;
             let has_ended = outcome.as_ref().err().is_none_or(|stop| stop.exit_code == TIMED_OUT);
             let has_run = has_ended && !job.as_ref().is_some_and(Job::was_asked_to_end);
-            let keeping = async {
-                if let Some(at_least) = plan.options.at_least.filter(|_| has_run) {
-                    renewals.keep_until(began.plus(at_least), signals).await;
-                }
-            };
-            return tokio::join!(judge(outcome, &ports, plan), keeping).0;
+            *kept_until = plan.options.at_least.filter(|_| has_run).map(|at_least| began.plus(at_least));
+            return renewals.during(judge(outcome, &ports, plan)).await;
         }
     };
     // The job ends before any of the leases does.

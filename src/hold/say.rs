@@ -7,6 +7,8 @@ use std::sync::{LazyLock, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use super::Wanted;
 use crate::base::url::Redactor;
 use crate::clients::warnings;
@@ -18,6 +20,8 @@ enum Line {
 }
 
 static HIDDEN: OnceLock<Vec<Redactor>> = OnceLock::new();
+/// The messages of a run that may yet be skipped.
+static DEFERRED: Mutex<Option<Vec<String>>> = Mutex::new(None);
 static LINES: LazyLock<SyncSender<Line>> = LazyLock::new(|| {
     let (lines, to_write) = sync_channel(LINES_MAX);
     // If the system gives no thread, the messages are lost.
@@ -41,8 +45,27 @@ pub(super) use say;
 
 /// From now on, the warnings of the locks are shown, and no message shows what may be a password in their URLs.
 pub(super) fn begin(locks: &[Wanted]) {
-    HIDDEN.get_or_init(|| locks.iter().map(|lock| Redactor::of(&lock.url)).collect());
     warnings::show_with(|text| say!("warning: {text}"));
+    begin_quietly(locks);
+}
+
+/// The same without the warnings.
+pub(super) fn begin_quietly(locks: &[Wanted]) {
+    HIDDEN.get_or_init(|| locks.iter().map(|lock| Redactor::of(&lock.url)).collect());
+}
+
+/// Keeps the next messages back. A run that is skipped prints nothing, not even a warning.
+pub(super) fn defer() {
+    *DEFERRED.lock() = Some(Vec::new());
+}
+
+pub(super) fn stop_deferring() {
+    let deferred = DEFERRED.lock().take();
+    deferred.into_iter().flatten().for_each(|text| write(&text));
+}
+
+pub(super) fn discard() {
+    *DEFERRED.lock() = None;
 }
 
 pub(super) fn hidden(text: String) -> String {
@@ -51,12 +74,17 @@ pub(super) fn hidden(text: String) -> String {
 }
 
 pub(super) fn write(text: &str) {
+    if let Some(deferred) = &mut *DEFERRED.lock() {
+        deferred.truncate(LINES_MAX - 1);
+        return deferred.push(text.to_owned());
+    }
     let text = hidden(text.to_owned());
     let _dropped = LINES.try_send(Line::Text(format!("fencegate hold: {text}\n")));
 }
 
 /// Waits a moment until the last lines are written.
 pub(super) fn finish() {
+    stop_deferring();
     let (written, all_written) = channel();
     if LINES.try_send(Line::End(written)).is_ok() {
         let _late = all_written.recv_timeout(LAST_LINES_MAX);

@@ -1,5 +1,6 @@
 //! Takes a lock, and gives locks back.
 
+use std::future::pending;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -8,8 +9,8 @@ use tokio::time::{Instant, sleep, timeout};
 use super::choice::Chosen;
 use super::say::say;
 use super::signals::Signals;
-use super::{BUSY, Options, RETRY, Stop};
-use crate::locks::{Doing, Lock, Number, Obstacle, Progress, Taken, Trouble};
+use super::{BUSY, Options, RETRY, SILENT_MAX, Stop, Wanted, holder_text};
+use crate::locks::{Contender, Doing, Holder, Lock, Number, Obstacle, Progress, Status, Taken, Trouble};
 
 /// Why `hold` has not got a lock.
 pub(super) enum NotTaken {
@@ -27,7 +28,10 @@ pub(super) async fn take(
     waits_since: Instant,
     signals: &mut Signals,
 ) -> Result<Taken, NotTaken> {
-    let Chosen { lock, shown, .. } = chosen;
+    let is_told = !options.once && options.parties.is_none() && !chosen.is_command();
+    let Chosen {
+        lock, shown, wanted, ..
+    } = chosen;
     let wait = !options.once;
     let began = Instant::now();
     let progress = Progress::default();
@@ -84,10 +88,43 @@ pub(super) async fn take(
             Obstacle::Holder if progress.age() < FRESH_MAX => NotTaken::Busy,
             obstacle => NotTaken::NotInTime(obstacle),
         }),
+        never = tell_of_wait(wanted, shown, options, &progress), if is_told => never,
         signal = signals.ending() => {
             Err(NotTaken::Stopped(Stop::by_signal(signal, &format!("while hold waited for {shown}"))))
         }
     }
+}
+
+/// Names the holder once, if the wait is not over in a moment. It never returns.
+async fn tell_of_wait<T>(wanted: &Wanted, shown: &str, options: &Options, progress: &Progress) -> T {
+    sleep(SILENT_MAX).await;
+    progress.shows_holder().await;
+    // The first client is busy with the wait.
+    let holder = match wanted.open_named(options) {
+        Ok(mut second) => described(&mut *second.lock, ANSWER_MAX).await,
+        Err(_) => None,
+    };
+    let token = holder.as_ref().and_then(|holder| holder.token);
+    say!("waiting, because {}", busy_text(shown, token, holder));
+    pending().await
+}
+
+/// The holder is only for a message.
+async fn described(lock: &mut dyn Contender, limit: Duration) -> Option<Holder> {
+    timeout(limit, Status::read(lock)).await.ok()?.ok()?.holder
+}
+
+fn busy_text(shown: &str, token: Option<Number>, holder: Option<Holder>) -> String {
+    let holder = holder.filter(|holder| holder.token == token);
+    let who = holder
+        .and_then(|holder| holder_text(&holder))
+        .map(|who| format!(" ({who})"));
+    let token = token.map(|token| format!("; its token is {token}"));
+    format!(
+        "another process has {shown}{}{}",
+        who.unwrap_or_default(),
+        token.unwrap_or_default()
+    )
 }
 
 /// Gives back the locks that were taken, and the place in the queue of the last one. Other holders would wait
@@ -106,8 +143,10 @@ impl NotTaken {
     /// Users ignore the exit code for a busy lock, so it needs the service's word that another process has it.
     pub(super) async fn explain(self, chosen: &mut Chosen, options: &Options) -> Stop {
         let Chosen { lock, shown, .. } = chosen;
+        let began = Instant::now();
         let holder = match self {
             NotTaken::Stopped(stop) => return stop,
+            NotTaken::Busy if options.skips_if_busy => Ok(None),
             _ if options.parties.is_some() => {
                 return Stop::new(BUSY, "not all parties have reached the barrier");
             }
@@ -130,11 +169,14 @@ impl NotTaken {
             NotTaken::NotInTime(cause) => Err(cause),
         };
         match holder {
-            Ok(Some(number)) => Stop::new(
-                BUSY,
-                format!("another process has {shown}; its token is {number}"),
-            ),
-            Ok(None) => Stop::new(BUSY, format!("another process has {shown}")),
+            Ok(_) if options.skips_if_busy => Stop {
+                is_skip: true,
+                ..Stop::new(BUSY, busy_text(shown, None, None))
+            },
+            Ok(token) => {
+                let holder = described(&mut **lock, ANSWER_MAX.saturating_sub(began.elapsed())).await;
+                Stop::new(BUSY, busy_text(shown, token, holder))
+            }
             Err(cause) => Stop::failed(format!("{shown} can't be taken: {cause}")),
         }
     }

@@ -6,11 +6,12 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use futures_util::future::LocalBoxFuture;
 
+use super::holding::Holding;
 use super::presented::{Held, Presented};
 use super::signals::Signals;
 use super::term::Term;
 use super::via::{OwnPort, claim_over_tcp};
-use super::{LOST, Options, Plan, Stop, choice, say, under_locks};
+use super::{LOST, Options, Plan, Stop, choice, say};
 use crate::base::percent::decoded;
 use crate::endpoint::Endpoint;
 use crate::locks::Number;
@@ -83,19 +84,21 @@ impl Trial<'_> {
         };
         let taking = async {
             let signals = &mut Signals::new().map_err(|error| Stop::failed(error.to_string()))?;
-            let first = under_locks(&self.plan, signals, async |_, held, _| Ok(token(held))).await?;
-            under_locks(&self.plan, signals, async |mut renewals, held, signals| {
-                let mut outcome = Ok(());
-                let interrupted = async {
-                    outcome = Err(tokio::select! {
-                        loss = renewals.loss() => Stop::new(LOST, loss.to_string()),
-                        signal = signals.ending() => Stop::by_signal(signal, "before the last check"),
-                    });
-                };
-                work([first, token(held)], interrupted.boxed_local()).await;
-                outcome
-            })
-            .await
+            let holding = Holding::take(&self.plan, signals).await?;
+            let first = token(&holding.held);
+            holding.release(Ok(()), options, signals).await?;
+            let mut holding = Holding::take(&self.plan, signals).await?;
+            let (mut renewals, held) = holding.renewals();
+            let mut outcome = Ok(());
+            let interrupted = async {
+                outcome = Err(tokio::select! {
+                    loss = renewals.loss() => Stop::new(LOST, loss.to_string()),
+                    signal = signals.ending() => Stop::by_signal(signal, "before the last check"),
+                });
+            };
+            work([first, token(held)], interrupted.boxed_local()).await;
+            drop(renewals);
+            holding.release(outcome, options, signals).await
         };
         let ended = taking.await;
         say::finish();

@@ -53,11 +53,12 @@ impl Lease {
         let lease = Lease {
             ttl,
             grace: grace.unwrap_or(ttl / 3),
-            pause: ttl / 3,
+            // After 5 s without packets, TCP needs up to 6.6 s to deliver a renewal. The default ttl leaves that time.
+            pause: (ttl / 8).max(PAUSE_MIN).min(ttl / 3),
             asked_at: Moment(0),
             command: None,
         };
-        // The client renews after a third of the ttl. This leaves time to try a failed renewal again.
+        // The client renews after a third of the ttl at the latest. This leaves time to try a failed renewal again.
         let most = ttl / 2 - lease.margin();
         if lease.grace > most {
             return Err(format!(
@@ -66,11 +67,6 @@ impl Lease {
             ));
         }
         Ok(lease)
-    }
-
-    /// Renews after an eighth of the ttl, but not more often than each second. The lease then outlasts a longer outage.
-    pub(crate) fn renew_early(&mut self) {
-        self.pause = self.pause.min((self.ttl / 8).max(Duration::from_secs(1)));
     }
 
     /// Makes it the lease of a command, whose ttl can grow to `most`.
@@ -147,6 +143,7 @@ impl Lease {
 
 const TTL_MIN: Duration = Duration::from_secs(2);
 const TTL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
 const MARGIN_MIN: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
@@ -171,8 +168,7 @@ mod tests {
     #[test]
     fn an_early_renewal_leaves_more_time_for_an_outage() {
         for (ttl, pause) in [(15_000, 1_875), (6_000, 1_000), (2_400, 800)] {
-            let mut lease = Lease::new(Duration::from_millis(ttl), None).unwrap();
-            lease.renew_early();
+            let lease = Lease::new(Duration::from_millis(ttl), None).unwrap();
             assert_eq!(lease.next(Moment(0)), Next::Wait(Duration::from_millis(pause)));
         }
     }

@@ -11,6 +11,7 @@ mod consul;
 mod election;
 mod etcd;
 mod exec;
+mod holder;
 mod kubernetes;
 mod lease;
 mod mysql;
@@ -21,8 +22,10 @@ mod open_error;
 pub(crate) mod password;
 mod postgres;
 mod redis;
+mod runs;
 mod servers;
 mod sql;
+mod status;
 mod store_url;
 mod succession;
 mod zookeeper;
@@ -33,6 +36,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 pub(crate) use self::election::{Candidacy, Election, Identity, IdentityError};
+pub(crate) use self::holder::{Holder, Start};
 pub use self::lease::{Lease, Next};
 pub(crate) use self::mysql::Facts as MysqlFacts;
 use self::naming::Naming;
@@ -45,6 +49,9 @@ pub use self::postgres::Server as PostgresServer;
 pub(crate) use self::postgres::is_direct_service as is_direct_postgres_service;
 pub(crate) use self::redis::sentinel_service;
 pub(crate) use self::redis::{RedisDatabase, redis_database};
+use self::runs::StoredRuns;
+pub(crate) use self::runs::{Recorder, Run, RunsError};
+pub(crate) use self::status::{History, Status};
 pub use self::store_url::StoreUrl;
 use crate::base::url::{Parts, Redactor, is_secret};
 use crate::base::{Moment, Secret, Token, TokenFormat};
@@ -70,7 +77,8 @@ pub trait Lock {
     /// service.
     fn is_cut(&self) -> bool;
 
-    /// Whether the service is usually down for seconds when it restarts, so that renewals should come early.
+    /// It has no effect: every lock is renewed early enough for a service that is down for seconds.
+    #[doc(hidden)]
     fn restarts_slowly(&self) -> bool {
         false
     }
@@ -89,7 +97,7 @@ pub trait Lock {
 /// A call to a service.
 pub type Doing<'a, T> = Pin<Box<dyn Future<Output = Result<T, Trouble>> + 'a>>;
 
-/// What the file of a service implements. Each function does what its namesake in [`Lock`] promises.
+/// What the file of a service implements. Each function does what its namesake in [`Lock`] or [`Contender`] promises.
 trait LockClient {
     /// See [`Contender::is_holder_proof`].
     const IS_HOLDER_PROOF: bool = true;
@@ -102,8 +110,8 @@ trait LockClient {
         false
     }
 
-    fn restarts_slowly(&self) -> bool {
-        false
+    async fn until_cut(&self) {
+        std::future::pending().await
     }
 
     async fn release(&mut self) -> Result<(), Trouble>;
@@ -113,6 +121,18 @@ trait LockClient {
     }
 
     async fn holder(&mut self) -> Result<Option<Number>, Trouble>;
+
+    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
+        Err(Trouble::Refused("only a lock service can name a holder".into()))
+    }
+
+    async fn load_runs(&mut self) -> Result<StoredRuns, RunsError> {
+        Err(RunsError::NotKept)
+    }
+
+    async fn save_runs(&mut self, _token: u64, _text: &str) -> Result<(), RunsError> {
+        Err(RunsError::NotKept)
+    }
 }
 
 impl<C: LockClient> Lock for C {
@@ -126,10 +146,6 @@ impl<C: LockClient> Lock for C {
 
     fn is_cut(&self) -> bool {
         LockClient::is_cut(self)
-    }
-
-    fn restarts_slowly(&self) -> bool {
-        LockClient::restarts_slowly(self)
     }
 
     fn release(&mut self) -> Doing<'_, ()> {
@@ -183,6 +199,10 @@ impl Number {
             token: Token(number.into()),
             format: TokenFormat::Integer,
         }
+    }
+
+    fn as_integer(self) -> Option<u64> {
+        self.as_token(TokenFormat::Integer)?.0.try_into().ok()
     }
 
     /// Reads `34`, or `3.7` for a pair.
@@ -241,6 +261,8 @@ struct Service {
     /// The better place for a password, which other users of the machine can't read.
     password: &'static str,
     open: Open,
+    /// For `--lease`, in a service whose usual lock belongs to a connection.
+    open_lease: Option<Open>,
     observe: Observe,
     /// How its numbers are written.
     format: TokenFormat,
@@ -274,7 +296,7 @@ const SERVICES: [&Service; 7] = [
 /// # Errors
 /// What is wrong with the URL, and what would be right.
 pub fn open(url: &str, ttl: Duration) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    open_named(url, None, None, ttl, ttl)
+    open_named(&Request::of(url, ttl))
         .map(|opened| (opened.lock as Box<dyn Lock>, opened.warnings))
         .map_err(|error| error.to_string())
 }
@@ -289,7 +311,11 @@ pub fn open_barrier(
     parties: usize,
     ttl: Duration,
 ) -> Result<(Box<dyn Lock>, Vec<String>), String> {
-    open_named(url, None, Some(parties), ttl, ttl)
+    let request = Request {
+        parties: Some(parties),
+        ..Request::of(url, ttl)
+    };
+    open_named(&request)
         .map(|opened| (opened.lock as Box<dyn Lock>, opened.warnings))
         .map_err(|error| error.to_string())
 }
@@ -304,14 +330,52 @@ pub(crate) struct Opened {
     pub(crate) rank: Option<Rank>,
 }
 
-/// A lock, or with `parties` a barrier. With `name`, the URL is that of the service alone.
-pub(crate) fn open_named(
-    text: &str,
-    name: Option<&str>,
-    parties: Option<usize>,
-    ttl: Duration,
-    command_ttl_max: Duration,
-) -> Result<Opened, OpenError> {
+/// Which lock, barrier or election a client is for.
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub(crate) url: &'a str,
+    /// Other users of the machine can read the URL.
+    pub(crate) is_in_arguments: bool,
+    /// With it, the URL is that of the service alone.
+    pub(crate) name: Option<&'a str>,
+    /// Only a barrier has parties.
+    pub(crate) parties: Option<usize>,
+    /// A lock in a database is a row that expires. Other services ignore it.
+    pub(crate) wants_lease: bool,
+    pub(crate) ttl: Duration,
+    /// What the ttl of an `exec:` may grow to.
+    pub(crate) command_ttl_max: Duration,
+}
+
+impl Request<'_> {
+    fn of(url: &str, ttl: Duration) -> Request<'_> {
+        Request {
+            url,
+            is_in_arguments: true,
+            name: None,
+            parties: None,
+            wants_lease: false,
+            ttl,
+            command_ttl_max: ttl,
+        }
+    }
+
+    /// Whether `wants_lease` has an effect in its service.
+    pub(crate) fn can_be_lease(&self) -> bool {
+        service_of(self.url).is_ok_and(|service| service.open_lease.is_some())
+    }
+}
+
+/// A lock, or a barrier.
+pub(crate) fn open_named(request: &Request<'_>) -> Result<Opened, OpenError> {
+    let Request {
+        url: text,
+        name,
+        parties,
+        ttl,
+        command_ttl_max,
+        ..
+    } = *request;
     let mut warnings = Vec::new();
     if let Some(command) = text.strip_prefix("exec:").filter(|_| parties.is_none()) {
         return Ok(Opened {
@@ -322,9 +386,13 @@ pub(crate) fn open_named(
         });
     }
     let service = service_of(text)?;
-    let url = service.lock_url(text, name, &mut warnings)?;
+    let url = service.lock_url(request, &mut warnings)?;
+    let open = service
+        .open_lease
+        .filter(|_| request.wants_lease)
+        .unwrap_or(service.open);
     let lock = match (parties, service.open_barrier) {
-        (None, _) => (service.open)(&url, ttl, &mut warnings)?,
+        (None, _) => open(&url, ttl, &mut warnings)?,
         (Some(parties), Some(open)) => open(&url, parties, ttl)?,
         (Some(_), None) => {
             return Err(OpenError::NoBarrier);
@@ -340,28 +408,24 @@ pub(crate) fn open_named(
 
 /// The election that a URL names, and the name under which an [`Observer`] finds its leader.
 pub(crate) fn follow(
-    text: &str,
-    name: Option<&str>,
+    request: &Request<'_>,
     identity: Identity,
     warnings: &mut Vec<String>,
 ) -> Result<(Box<dyn Election>, Option<String>), OpenError> {
+    let text = request.url;
     let service = service_of(text).ok();
     let Some((service, follow)) = service.and_then(|service| Some((service, service.follow?))) else {
         return Err(OpenError::NoElection);
     };
-    let url = service.lock_url(text, name, warnings)?;
+    let url = service.lock_url(request, warnings)?;
     Ok((follow(&url, identity)?, service.name_for_gate(text, &url)))
 }
 
 impl Service {
-    fn lock_url(
-        &self,
-        text: &str,
-        name: Option<&str>,
-        warnings: &mut Vec<String>,
-    ) -> Result<LockUrl, LockUrlError> {
-        let url = LockUrl::of_lock(text, name, (self.port, self.form), warnings)?;
-        if url.password().is_some() || url.options.iter().any(|(name, _)| is_secret(name)) {
+    fn lock_url(&self, request: &Request<'_>, warnings: &mut Vec<String>) -> Result<LockUrl, LockUrlError> {
+        let url = LockUrl::of_lock(request.url, request.name, (self.port, self.form), warnings)?;
+        let has_secret = url.password().is_some() || url.options.iter().any(|(name, _)| is_secret(name));
+        if has_secret && request.is_in_arguments {
             warnings.push(format!(
                 "other users of this machine can read the password in the lock's URL; put it into {} instead",
                 self.password
@@ -484,13 +548,6 @@ pub(crate) fn random_id() -> String {
         random.hash_one(0),
         random.hash_one(std::process::id())
     )
-}
-
-/// The host and process id, which a lock service shows as the holder.
-fn owner() -> String {
-    let host = std::fs::read("/proc/sys/kernel/hostname").unwrap_or_default();
-    let host = String::from_utf8_lossy(&host);
-    format!("{} {}", host.trim(), std::process::id())
 }
 
 /// The pause between two questions about a change.

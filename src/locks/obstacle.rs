@@ -3,18 +3,32 @@
 
 use std::time::Duration;
 
+use futures_util::future::LocalBoxFuture;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{Doing, Lock, LockClient, Taken, Trouble};
+use super::runs::StoredRuns;
+use super::{Doing, Holder, Lock, LockClient, RunsError, Taken, Trouble};
 
-/// A lock that tells what it waits for.
+/// A lock that tells what it waits for, who has it, and how its runs have ended.
 pub(crate) trait Contender: Lock {
     /// Like [`Lock::take`]. It notes in `progress` what each answer of the service shows.
     fn take_noting<'a>(&'a mut self, wait: bool, progress: &'a Progress) -> Doing<'a, Option<Taken>>;
 
     /// Whether a number from [`Lock::holder`] proves that the lock is busy.
     fn is_holder_proof(&self) -> bool;
+
+    /// Returns as soon as the connection that the lock lives in has ended. Otherwise it never returns.
+    fn until_cut(&self) -> LocalBoxFuture<'_, ()>;
+
+    /// `None` if the lock is free. It only reads.
+    fn describe_holder(&mut self) -> Doing<'_, Option<Holder>>;
+
+    /// It only reads.
+    fn load_runs(&mut self) -> LocalBoxFuture<'_, Result<StoredRuns, RunsError>>;
+
+    /// Replaces the record of the runs, unless a holder with a higher token has written it.
+    fn save_runs<'a>(&'a mut self, token: u64, text: &'a str) -> LocalBoxFuture<'a, Result<(), RunsError>>;
 }
 
 /// Why a client has no lock yet. Only the first one means that the lock is busy.
@@ -27,8 +41,8 @@ pub(crate) enum Obstacle {
     #[error(transparent)]
     Trouble(Trouble),
     #[error(
-        "no job has the lock, but another session blocks writes to the table fencegate_locks, as a dump that locks \
-         all tables does; end that session, or keep the lock on another server"
+        "no job has the lock, but another session blocks writes to the table fencegate_locks or fencegate_leases, as a \
+         dump that locks all tables does; end that session, or keep the lock on another server"
     )]
     TableLocked,
     #[error(
@@ -38,6 +52,11 @@ pub(crate) enum Obstacle {
     Commit,
     #[error("no job has the lock, but an earlier waiter has not taken it yet; raise --wait")]
     Waiter,
+    #[error(
+        "no job has the lock, but another process has begun to take it; if that process has failed, the lock is free \
+         after its ttl"
+    )]
+    Claimed,
     #[error(
         "the last holder's session has ended, and Consul gives the lock to nobody during its lock delay of up to \
          a minute; --wait must be longer than that delay"
@@ -77,6 +96,14 @@ impl Progress {
         let _sender_lives = changes.wait_for(|(obstacle, _)| !obstacle.is_brief()).await;
     }
 
+    /// Returns when the service has shown a holder.
+    pub(crate) async fn shows_holder(&self) {
+        let mut changes = self.0.subscribe();
+        let _sender_lives = changes
+            .wait_for(|(obstacle, _)| *obstacle == Obstacle::Holder)
+            .await;
+    }
+
     /// The trouble of a client that gives up now.
     pub(super) fn trouble(&self) -> Trouble {
         Trouble::Away(self.obstacle().to_string())
@@ -93,7 +120,11 @@ impl Obstacle {
     fn is_brief(&self) -> bool {
         matches!(
             self,
-            Obstacle::NoAnswer | Obstacle::Commit | Obstacle::Waiter | Obstacle::NoMajority
+            Obstacle::NoAnswer
+                | Obstacle::Commit
+                | Obstacle::Waiter
+                | Obstacle::Claimed
+                | Obstacle::NoMajority
         )
     }
 }
@@ -105,5 +136,21 @@ impl<C: LockClient> Contender for C {
 
     fn is_holder_proof(&self) -> bool {
         C::IS_HOLDER_PROOF
+    }
+
+    fn until_cut(&self) -> LocalBoxFuture<'_, ()> {
+        Box::pin(LockClient::until_cut(self))
+    }
+
+    fn describe_holder(&mut self) -> Doing<'_, Option<Holder>> {
+        Box::pin(LockClient::describe_holder(self))
+    }
+
+    fn load_runs(&mut self) -> LocalBoxFuture<'_, Result<StoredRuns, RunsError>> {
+        Box::pin(LockClient::load_runs(self))
+    }
+
+    fn save_runs<'a>(&'a mut self, token: u64, text: &'a str) -> LocalBoxFuture<'a, Result<(), RunsError>> {
+        Box::pin(LockClient::save_runs(self, token, text))
     }
 }

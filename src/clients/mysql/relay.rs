@@ -14,6 +14,7 @@ use tokio::net::{TcpStream, UnixListener};
 use super::password::{encrypt, mixed};
 use super::{LOGIN_DENIED, TlsNeed, UnknownPlugin};
 use crate::base::Buf;
+use crate::clients::ConnectionEnd;
 use crate::net::{Check, Checked, ClientTls, Contents, Duplex, Like, Stream};
 use crate::wire::conversation::Conversation;
 use crate::wire::mysql::{
@@ -22,7 +23,11 @@ use crate::wire::mysql::{
 };
 
 /// Logs in over a new connection to the server.
-pub(super) async fn log_in(server: Stream, options: &Opts, need: TlsNeed) -> Result<Conn, Error> {
+pub(super) async fn log_in(
+    server: Stream,
+    options: &Opts,
+    need: TlsNeed,
+) -> Result<(Conn, ConnectionEnd), Error> {
     let path = format!(
         "\0fencegate-{:x}",
         getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?
@@ -36,8 +41,8 @@ pub(super) async fn log_in(server: Stream, options: &Opts, need: TlsNeed) -> Res
         relay(library, Side::of(server), options, need).await
     };
     // The first error ends both. So the relay's error is told, and not that the library's socket has closed.
-    let (connection, ()) = tokio::try_join!(Conn::new(local), relaying)?;
-    Ok(connection)
+    let (connection, end) = tokio::try_join!(Conn::new(local), relaying)?;
+    Ok((connection, end.ok_or(DriverError::ConnectionClosed)?))
 }
 
 /// Whether the server shows the certificate that MariaDB 11.4 or newer makes at each start. This sends no login.
@@ -67,10 +72,17 @@ async fn accept_own(listener: UnixListener) -> io::Result<Stream> {
 }
 
 /// Returns after the login. A task then carries the session, until the library or the server closes its side.
-async fn relay(mut library: Side, mut server: Side, options: &Opts, need: TlsNeed) -> Result<(), Error> {
+/// `None` if the server refuses. The library has its error then.
+async fn relay(
+    mut library: Side,
+    mut server: Side,
+    options: &Opts,
+    need: TlsNeed,
+) -> Result<Option<ConnectionEnd>, Error> {
     let (_, payload) = server.read().await?;
     if payload.first() == Some(&ERR) {
-        return Ok(library.write(0, &payload).await?);
+        library.write(0, &payload).await?;
+        return Ok(None);
     }
     let greeting = Greeting::parse(&payload).map_err(|_| not_mysql())?;
     let tls = match options.ssl_opts().filter(|_| options.socket().is_none()) {
@@ -93,10 +105,12 @@ async fn relay(mut library: Side, mut server: Side, options: &Opts, need: TlsNee
         server = Side::of(tls.upgrade(server.stream).await?);
     }
     server.write(1 + check.shift, &login).await?;
-    if check.run(&mut library, &mut server).await? {
-        tokio::spawn(carry(library, server));
+    if !check.run(&mut library, &mut server).await? {
+        return Ok(None);
     }
-    Ok(())
+    let (end, carrying) = ConnectionEnd::of(carry(library, server));
+    tokio::spawn(carrying);
+    Ok(Some(end))
 }
 
 /// The packets between a login and its OK or error.

@@ -1,5 +1,6 @@
 //! A lock's key as Consul shows it. Pure.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::StatusCode;
 use serde_json::Value;
 
@@ -14,6 +15,7 @@ pub(super) struct Entry {
     /// The session that holds the lock; empty if none does.
     pub(super) session: String,
     pub(super) number: Option<Number>,
+    pub(super) value: Vec<u8>,
     flags: u64,
     /// The key's `CreateIndex`, `ModifyIndex` and `LockIndex`.
     created: u64,
@@ -44,6 +46,7 @@ impl Entry {
             key: text("Key"),
             session: text("Session"),
             number: Number::read(&format!("{}.{}", value["CreateIndex"], value["LockIndex"])),
+            value: BASE64_STANDARD.decode(text("Value")).unwrap_or_default(),
             flags: count("Flags"),
             created: count("CreateIndex"),
             modified: count("ModifyIndex"),

@@ -26,10 +26,11 @@ use self::agents::{Agent, Agents};
 use self::entry::{Entry, LOCK_FLAGS, index_of, path_of};
 use self::observer::ConsulObserver;
 pub(super) use self::url_error::ConsulUrlError;
+use super::holder::{Holder, Start, own_note, owner};
 use super::naming::Naming;
 use super::obstacle::{Obstacle, Progress};
 use super::servers::PATIENCE;
-use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner};
+use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble};
 use crate::base::clock::boot_now;
 use crate::base::{Moment, TokenFormat};
 use crate::clients::warnings::warn;
@@ -43,6 +44,7 @@ pub(super) const SERVICE: Service = Service {
     example: "consul://HOST:PORT/KEY",
     password: "CONSUL_HTTP_TOKEN, or the file that CONSUL_HTTP_TOKEN_FILE names",
     open: |url, ttl, warnings| Ok(Box::new(ConsulLock::new(url, ttl, warnings)?)),
+    open_lease: None,
     observe: |url| Ok(Box::new(ConsulObserver::new(Agents::new(url, OBSERVER_TTL)?))),
     format: TokenFormat::Pair,
     follow: None,
@@ -168,7 +170,7 @@ impl ConsulLock {
     /// Sends `acquire` or `release`.
     async fn write(&self, action: &str, session: &str) -> Result<(), Trouble> {
         let path = format!("{}?{action}={session}&flags={LOCK_FLAGS}", self.key);
-        self.agents.ask("PUT", &path, &owner()).await.map(drop)
+        self.agents.ask("PUT", &path, &own_note()).await.map(drop)
     }
 
     /// Takes a key that was free when it was read as `before`.
@@ -290,6 +292,11 @@ impl LockClient for ConsulLock {
     async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
         let entry = self.read().await?;
         Ok(entry.number.filter(|_| !entry.session.is_empty()))
+    }
+
+    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
+        let entry = self.read().await?;
+        Ok((!entry.session.is_empty()).then(|| Holder::of_note(entry.number, &entry.value, Start::Took)))
     }
 }
 

@@ -30,9 +30,10 @@ use tokio::time::{sleep, timeout};
 use self::cluster::Cluster;
 pub(super) use self::url_error::EtcdUrlError;
 use super::barrier::Barrier;
+use super::holder::{Holder, Start, own_note};
 use super::naming::Naming;
 use super::obstacle::{Obstacle, Progress};
-use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, owner, random_id};
+use super::{LockClient, Number, OBSERVER_TTL, Service, Taken, Trouble, random_id};
 use crate::base::clock::boot_now;
 use crate::base::pause::Pause;
 use crate::base::{Moment, TokenFormat};
@@ -46,6 +47,7 @@ pub(super) const SERVICE: Service = Service {
     example: "etcd://HOST:PORT/NAME",
     password: "ETCDCTL_USER, as name:password",
     open: |url, ttl, _| Ok(Box::new(EtcdLock::new(url, ttl)?)),
+    open_lease: None,
     observe: |url| {
         Ok(Box::new(observer::EtcdObserver::new(Cluster::new(
             url,
@@ -147,7 +149,7 @@ impl EtcdLock {
         };
         let key = format!("{}{:x}", self.prefix, lease.id);
         let is_new = Compare::create_revision(&*key, CompareOp::Equal, 0);
-        let own = self.put(&key, lease, is_new).await?;
+        let own = self.put(&key, own_note().as_bytes(), lease, is_new).await?;
         let own =
             own.ok_or_else(|| Trouble::Away("etcd does not show the key that it has just made".into()))?;
         Ok(Place {
@@ -162,7 +164,7 @@ impl EtcdLock {
         let lease = self.note_lease(term);
         // A late request must not move it back.
         let is_unchanged = Compare::mod_revision(key, CompareOp::Equal, seen.mod_revision());
-        match self.put(key, lease, is_unchanged).await {
+        match self.put(key, seen.value(), lease, is_unchanged).await {
             Ok(Some(own)) if own.lease() == lease.id => {
                 self.leases = vec![lease];
                 Ok(lease)
@@ -183,12 +185,18 @@ impl EtcdLock {
 
     /// Makes the lease, writes the key with it if `when` is true, and reads the key. If the first answer is lost
     /// and the client asks again, it finds the key that it has written.
-    async fn put(&self, key: &str, lease: Grant, when: Compare) -> Result<Option<KeyValue>, Trouble> {
+    async fn put(
+        &self,
+        key: &str,
+        value: &[u8],
+        lease: Grant,
+        when: Compare,
+    ) -> Result<Option<KeyValue>, Trouble> {
         self.cluster.grant(lease.id, self.ttl).await?;
         let txn = Txn::new()
             .when([when])
             .and_then([
-                TxnOp::put(key, owner(), Some(PutOptions::new().with_lease(lease.id))),
+                TxnOp::put(key, value, Some(PutOptions::new().with_lease(lease.id))),
                 TxnOp::get(key, None),
             ])
             .or_else([TxnOp::get(key, None)]);
@@ -299,6 +307,14 @@ impl LockClient for EtcdLock {
     async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
         let (_, [first]) = self.cluster.read([oldest(&self.prefix)]).await?;
         Ok(created(&first).map(|number| Number::of(number.unsigned_abs())))
+    }
+
+    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
+        let (_, [first]) = self.cluster.read([oldest(&self.prefix)]).await?;
+        Ok(first.first().map(|key| {
+            let token = Number::of(key.create_revision().unsigned_abs());
+            Holder::of_note(Some(token), key.value(), Start::Asked)
+        }))
     }
 }
 

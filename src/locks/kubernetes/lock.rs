@@ -18,9 +18,10 @@ use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::warnings::warn;
 use crate::endpoint::lock_url::LockUrl;
+use crate::locks::holder::{Holder, Process, Start, milliseconds, owner};
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::PATIENCE;
-use crate::locks::{ASK_AGAIN, LockClient, Number, Taken, Trouble, owner, random_id};
+use crate::locks::{ASK_AGAIN, LockClient, Number, Taken, Trouble, random_id};
 
 pub(super) struct LeaseLock {
     api: Api,
@@ -243,10 +244,6 @@ impl LockClient for LeaseLock {
         Ok(self.rewrite(true).await?.asked_at)
     }
 
-    fn restarts_slowly(&self) -> bool {
-        true
-    }
-
     async fn release(&mut self) -> Result<(), Trouble> {
         let mut found = match std::mem::replace(&mut self.state, State::Ended) {
             State::Outside => None,
@@ -274,6 +271,20 @@ impl LockClient for LeaseLock {
         let found = self.api.get(&self.name).await?;
         Ok(found.and_then(|record| record.noted_number()).map(Number::of))
     }
+
+    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
+        let found = self.api.get(&self.name).await?;
+        Ok(found.and_then(|record| {
+            let identity = record.holder()?;
+            Some(Holder {
+                token: record.noted_number().map(Number::of),
+                process: process_of(identity),
+                start: milliseconds(&record.spec.acquire_time).map(Start::Took),
+                label: Some(identity.to_owned()),
+                seems_abandoned: !seems_renewed(&record, SystemTime::now(), self.ttl),
+            })
+        }))
+    }
 }
 
 /// client-go compares times in whole seconds. It would miss a second renewal within one second, and take the Lease
@@ -295,6 +306,13 @@ fn now() -> String {
 /// It doesn't begin with the host's name, so that `--identity 'HOST_*'` of an elector on this host doesn't match it.
 fn new_identity() -> String {
     format!("fencegate_{}_{}", owner().replace(' ', "_"), &random_id()[..16])
+}
+
+/// Reads what [`new_identity`] has written.
+fn process_of(identity: &str) -> Option<Process> {
+    let (owner, _random) = identity.strip_prefix("fencegate_")?.rsplit_once('_')?;
+    let (host, pid) = owner.rsplit_once('_')?;
+    Process::read(host, pid)
 }
 
 const PACE_MIN: Duration = Duration::from_millis(200);

@@ -33,6 +33,7 @@ pub(super) const SERVICE: Service = Service {
     example: "kubernetes://NAMESPACE/NAME",
     password: "a kubeconfig",
     open: |url, ttl, _| Ok(Box::new(LeaseLock::new(url, ttl)?)),
+    open_lease: None,
     observe: |url| Ok(Box::new(LeaseObserver::new(url)?)),
     format: TokenFormat::Integer,
     follow: Some(|url, identity| Ok(election::follow(url, identity)?)),

@@ -9,6 +9,7 @@ use crate::clients::mysql::{UnknownPlugin, is_of_tls};
 use crate::locks::Trouble;
 use crate::locks::sql::login::LoginError;
 use crate::locks::sql::lost;
+use crate::locks::sql::statements::StatementError;
 
 impl From<Error> for Trouble {
     fn from(error: Error) -> Trouble {
@@ -17,11 +18,26 @@ impl From<Error> for Trouble {
         };
         match error.code {
             code if ENDED.contains(&code) || PASSING.contains(&code) => Trouble::Away(error.message),
-            1142 | 1143 => refused(
+            code if DENIED.contains(&code) => refused(
                 &error.message,
                 "the user needs SELECT, INSERT and UPDATE on fencegate_locks",
             ),
             _ => Trouble::Refused(format!("MySQL refuses: {}", error.message)),
+        }
+    }
+}
+
+impl From<Error> for StatementError {
+    fn from(error: Error) -> StatementError {
+        match error {
+            Error::Server(error) if error.code == NO_TABLE => StatementError::MissingTable,
+            Error::Server(error) if error.code == BLOCKED => StatementError::Blocked,
+            Error::Server(error)
+                if DENIED.contains(&error.code) && !error.message.contains("fencegate_locks") =>
+            {
+                StatementError::Denied(format!("MySQL refuses: {}", error.message))
+            }
+            error => StatementError::Other(error.into()),
         }
     }
 }
@@ -63,12 +79,12 @@ pub(super) fn at_renewal(error: Error) -> Trouble {
 }
 
 pub(super) fn lacks_table<T>(result: &Result<T, Error>) -> bool {
-    matches!(result, Err(Error::Server(error)) if error.code == 1146)
+    matches!(result, Err(Error::Server(error)) if error.code == NO_TABLE)
 }
 
 /// Whether the statement has waited in vain for a table or a row.
 pub(super) fn is_blocked<T>(result: &Result<T, Error>) -> bool {
-    matches!(result, Err(Error::Server(error)) if error.code == 1205)
+    matches!(result, Err(Error::Server(error)) if error.code == BLOCKED)
 }
 
 /// The library puts "Input/output error" twice before an error of the system.
@@ -83,6 +99,9 @@ fn refused(text: &str, cure: &str) -> Trouble {
     Trouble::Refused(format!("MySQL refuses: {text}; {cure}"))
 }
 
+const NO_TABLE: u16 = 1146;
+const BLOCKED: u16 = 1205;
+const DENIED: [u16; 2] = [1142, 1143];
 /// The server ends the connection: it stops, the network fails, or the session was killed or idle.
 const ENDED: [u16; 12] = [
     1053, 1152, 1154, 1156, 1158, 1159, 1160, 1161, 1184, 1927, 3169, 4031,

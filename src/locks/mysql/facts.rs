@@ -70,7 +70,8 @@ impl Facts {
         )
     }
 
-    pub(super) fn warnings(&self, ttl: Duration) -> Vec<String> {
+    /// Only a session lock has a `ttl` here.
+    pub(super) fn warnings(&self, ttl: Option<Duration>) -> Vec<String> {
         let mut warnings = Vec::new();
         let local = |what: &str| {
             format!(
@@ -93,7 +94,7 @@ impl Facts {
             let setting = format!("the server has innodb_flush_log_at_trx_commit={flush}");
             warnings.push(loses_numbers(&setting, "set it to 1"));
         }
-        warnings.extend(self.short_keepalive(ttl));
+        warnings.extend(ttl.and_then(|ttl| self.short_keepalive(ttl)));
         warnings
     }
 
@@ -144,7 +145,7 @@ mod tests {
         let warnings = |all: &str| {
             let pairs = all.split(' ').filter_map(|pair| pair.split_once('='));
             let facts = Facts::new(pairs.map(|(name, value)| (name.into(), value.into())));
-            facts.warnings(Duration::from_secs(60)).join("\n")
+            facts.warnings(Some(Duration::from_secs(60))).join("\n")
         };
         let group = "group_replication_group_name=g group_replication_single_primary_mode";
         for (facts, word) in [

@@ -7,7 +7,7 @@ use mysql_async::{ClientIdentity, Conn, Opts, OptsBuilder, SslOpts};
 use super::errors;
 use super::settings::{Place, Settings};
 use crate::clients::mysql::{self, TlsNeed};
-use crate::clients::tls;
+use crate::clients::{ConnectionEnd, tls};
 use crate::endpoint::tls::{Mode, Tls};
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
@@ -83,12 +83,12 @@ impl Login {
         options
     }
 
-    pub(super) async fn log_in(&self) -> Result<Conn, Trouble> {
+    pub(super) async fn log_in(&self) -> Result<(Conn, ConnectionEnd), Trouble> {
         let attempt = async |with_tls| self.attempt(with_tls).await;
         login::log_in(self.tls.mode, self.login_max, attempt).await
     }
 
-    async fn attempt(&self, with_tls: bool) -> Result<Conn, LoginError> {
+    async fn attempt(&self, with_tls: bool) -> Result<(Conn, ConnectionEnd), LoginError> {
         let need = match self.tls.mode {
             Mode::Prefer => TlsNeed::Preferred,
             _ => TlsNeed::Required,

@@ -1,4 +1,4 @@
-//! A lock in MySQL or MariaDB: `GET_LOCK` of a connection. `wait_timeout` gives it a lease. `sql/mod.rs`
+//! A lock in MySQL or MariaDB. A session lock is a `GET_LOCK`, which `wait_timeout` ends. `sql/mod.rs`
 //! describes the rest.
 
 mod errors;
@@ -17,7 +17,7 @@ use self::session::Host;
 pub(crate) use self::settings::MysqlUrlError;
 use self::settings::Settings;
 use super::naming::Naming;
-use super::sql::{Members, SqlLock};
+use super::sql::{Database, Members, SessionLock, SqlLease};
 use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
 use crate::endpoint::lock_url::{Form, LockUrl};
@@ -30,14 +30,19 @@ pub(super) const SERVICE: Service = Service {
     naming: Naming::AnyCase,
     example: "mysql://USER@HOST/DATABASE?lock=NAME",
     password: "MYSQL_PWD or ~/.my.cnf",
-    open: |url, ttl, warnings| Ok(Box::new(lock(url, ttl, warnings)?)),
-    observe: |url| Ok(Box::new(lock(url, OBSERVER_TTL, &mut Vec::new())?)),
+    open: |url, ttl, warnings| Ok(Box::new(SessionLock::new(database(url, ttl, warnings)?))),
+    open_lease: Some(|url, ttl, warnings| Ok(Box::new(SqlLease::new(database(url, ttl, warnings)?)))),
+    observe: |url| Ok(Box::new(database(url, OBSERVER_TTL, &mut Vec::new())?)),
     format: TokenFormat::Integer,
     follow: None,
     open_barrier: None,
 };
 
-fn lock(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<Host>, MysqlUrlError> {
+fn database(
+    url: &LockUrl,
+    ttl: Duration,
+    warnings: &mut Vec<String>,
+) -> Result<Database<Host>, MysqlUrlError> {
     let settings = Settings::read(url, &variable, warnings)?;
     warnings.extend(settings.warning.clone());
     let hosts = settings
@@ -49,7 +54,7 @@ fn lock(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlL
         ttl,
         takes_first: settings.is_original,
     };
-    Ok(SqlLock::new(members, &url.name))
+    Ok(Database::new(members, &url.name))
 }
 
 /// The first server of a URL, for `StoreUrl`. Nothing but the URL says where it is.

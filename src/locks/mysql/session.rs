@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mysql_async::prelude::{FromRow, Queryable};
-use mysql_async::{Conn, DriverError, Error, Row};
+use mysql_async::{Conn, DriverError, Error, Row, from_value_opt};
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -18,12 +18,14 @@ use super::login::Login;
 use super::settings::{Place, Settings};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::clients::ConnectionEnd;
 use crate::clients::versions::ServerVersion;
 use crate::clients::warnings::{warn, warn_if_old};
 use crate::locks::observer::{LockState, replica};
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::within;
-use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, loses_numbers, lost};
+use crate::locks::sql::statements::{Access, Answer, StatementError, hex};
+use crate::locks::sql::{self, About, Counter, LOGIN_MAX, Member, Purpose, Role, loses_numbers, lost};
 use crate::locks::{Number, Taken, Trouble};
 
 /// One host of a lock's URL.
@@ -51,6 +53,7 @@ pub(super) struct Session {
 struct Link {
     connection: Arc<Mutex<Conn>>,
     tasks: JoinSet<()>,
+    end: ConnectionEnd,
 }
 
 impl Host {
@@ -63,7 +66,13 @@ impl Host {
         }
     }
 
-    async fn prepare(&self, mut connection: Conn, name: &str) -> Result<Session, Error> {
+    async fn prepare(
+        &self,
+        mut connection: Conn,
+        end: ConnectionEnd,
+        name: &str,
+        purpose: Purpose,
+    ) -> Result<Session, Error> {
         let began = Instant::now();
         let seconds = self.ttl.as_millis().div_ceil(1000);
         connection
@@ -74,6 +83,7 @@ impl Host {
         let mut link = Link {
             connection: Arc::new(Mutex::new(connection)),
             tasks: JoinSet::new(),
+            end,
         };
         let mut all: Vec<(String, Option<String>)> = Vec::new();
         for question in [VARIABLES, STATUS] {
@@ -91,7 +101,7 @@ impl Host {
             identity: facts.identity(),
             role: facts.role(!self.is_alone && !self.is_original),
             round_trip,
-            warnings: facts.warnings(self.ttl),
+            warnings: facts.warnings((purpose == Purpose::SessionLock).then_some(self.ttl)),
         };
         // With such a URL, every version takes the lock on the first server that lets it count.
         let is_frozen = self.is_original && !name.is_empty();
@@ -125,9 +135,9 @@ impl Member for Host {
         }
     }
 
-    async fn open(&self, name: &str) -> Result<Session, Trouble> {
-        let connection = self.login.log_in().await?;
-        within(LOGIN_MAX, self.prepare(connection, name)).await
+    async fn open(&self, name: &str, purpose: Purpose) -> Result<Session, Trouble> {
+        let (connection, end) = self.login.log_in().await?;
+        within(LOGIN_MAX, self.prepare(connection, end, name, purpose)).await
     }
 }
 
@@ -143,16 +153,8 @@ impl sql::Session for Session {
                 {lease:?} at most, or raise maximum-wait-timeout"
             )));
         }
-        loop {
-            if !self.get_lock(wait, progress).await? {
-                return Ok(None);
-            }
-            progress.note(Obstacle::Commit);
-            if self.write(COUNT).await? {
-                break;
-            }
-            self.release().await?;
-            sql::wait_for_table(progress).await;
+        if !self.get_lock_and_count(wait, progress).await? {
+            return Ok(None);
         }
         let asked_at = boot_now();
         let own: Option<(u64, u64, Option<String>)> = self.link.rows(self.about_lock(OWN)).await?.pop();
@@ -186,20 +188,27 @@ impl sql::Session for Session {
         }
     }
 
+    fn end(&self) -> &ConnectionEnd {
+        &self.link.end
+    }
+
     async fn release(&mut self) -> Result<(), Trouble> {
         self.link.rows::<Row>(self.about_lock(RELEASE)).await?;
         Ok(())
     }
 
-    async fn read(&mut self, locks: &[String]) -> Result<Vec<LockState>, Trouble> {
+    async fn read(&mut self, locks: &[String]) -> Result<Vec<Counter>, Trouble> {
         // The row without a lock's place is there only on a primary.
-        let primary = format!("SELECT NULL, 0, 0 FROM DUAL WHERE {IS_WRITABLE}");
+        let primary = format!("SELECT NULL, 0, 0, 0 FROM DUAL WHERE {IS_WRITABLE}");
         let each = locks
             .iter()
             .enumerate()
             .map(|(at, lock)| format!(" UNION ALL SELECT {at}, {}", self.with(STATE, lock)));
         let statement = format!("{primary}{}", each.collect::<String>());
-        let mut rows = self.link.rows::<(Option<usize>, u64, bool)>(statement).await;
+        let mut rows = self
+            .link
+            .rows::<(Option<usize>, u64, bool, bool)>(statement)
+            .await;
         if lacks_table(&rows) {
             rows = self.link.rows(primary).await;
         }
@@ -207,32 +216,92 @@ impl sql::Session for Session {
         if !rows.iter().any(|(at, ..)| at.is_none()) {
             return Err(replica());
         }
-        let mut states = vec![LockState::Free(None); locks.len()];
-        for (at, last, is_held) in rows {
+        let mut states = vec![Counter::Known(LockState::Free(None)); locks.len()];
+        for (at, last, is_held, is_of_lease) in rows {
             if let Some(state) = at.and_then(|at| states.get_mut(at)) {
                 // After a restart, other connections get the same ids.
-                *state = LockState::of(Some(Number::of(last)), is_held && last >= self.facts.started());
+                let is_held = is_held && last >= self.facts.started();
+                *state = match is_of_lease {
+                    true => Counter::OfLease(last),
+                    false => Counter::Known(LockState::of(Some(Number::of(last)), is_held)),
+                };
             }
         }
         Ok(states)
     }
+
+    fn lock(&self) -> &str {
+        &self.name
+    }
+
+    fn fill(&self, statement: &str, lock: &str) -> String {
+        self.with(statement, lock)
+    }
+
+    fn literal(text: &str) -> String {
+        format!("X'{}'", hex(text))
+    }
+
+    async fn run(&mut self, statement: &str, _access: Access) -> Result<Answer, StatementError> {
+        let (rows, changed) = self.link.query(self.about_lock(statement)).await?;
+        let text = |value| from_value_opt::<Option<String>>(value).ok().flatten();
+        let rows = rows
+            .into_iter()
+            .map(|row| row.unwrap().into_iter().map(text).collect());
+        Ok(Answer {
+            rows: rows.collect(),
+            changed,
+        })
+    }
+
+    async fn prepare_for_lease(&mut self) -> Result<(), StatementError> {
+        let written = self.write(queue::REHEARSE).await?;
+        written.map(drop).ok_or(StatementError::Blocked)
+    }
 }
 
 impl Session {
-    /// Writes to the table, and makes it if it is missing. False if another session is in the way.
-    async fn write(&mut self, statement: &str) -> Result<bool, Trouble> {
+    /// False if the lock is busy and `wait` is false.
+    async fn get_lock_and_count(&mut self, wait: bool, progress: &Progress) -> Result<bool, Trouble> {
+        let mut has_lock = false;
+        let mut ended_lease = 0;
+        while has_lock || self.get_lock(wait, progress).await? {
+            has_lock = true;
+            progress.note(Obstacle::Commit);
+            match self
+                .write(&COUNT.replace("{ended_lease}", &ended_lease.to_string()))
+                .await?
+            {
+                Some(1..) => return Ok(true),
+                Some(0) => match sql::after_lease(self, wait, progress).await? {
+                    Some(token) => ended_lease = token,
+                    None => return sql::Session::release(self).await.map(|()| false),
+                },
+                None => {
+                    sql::Session::release(self).await?;
+                    has_lock = false;
+                    sql::wait_for_table(progress).await;
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Writes to the table, and makes it if it is missing. Returns the number of changed rows, or `None` if another
+    /// session is in the way.
+    async fn write(&mut self, statement: &str) -> Result<Option<u64>, Trouble> {
         let mut written = self.link.query(self.about_lock(statement)).await;
         if lacks_table(&written) {
             if !self.make_table().await? {
-                return Ok(false);
+                return Ok(None);
             }
             written = self.link.query(self.about_lock(statement)).await;
         }
         if is_blocked(&written) {
-            return Ok(false);
+            return Ok(None);
         }
-        written?;
-        Ok(true)
+        let (_rows, changed) = written?;
+        Ok(Some(changed))
     }
 
     /// False if another session is in the way.
@@ -253,11 +322,12 @@ impl Session {
         self.with(statement, &self.name)
     }
 
-    /// Fills in the name of a lock. In hex digits it needs no escapes, whatever the character set is.
+    /// Fills in the name of a lock, and the words of the shared statements.
     fn with(&self, statement: &str, lock: &str) -> String {
-        let digits: String = lock.bytes().map(|byte| format!("{byte:02X}")).collect();
-        let name = format!("CONVERT(CONVERT(X'{digits}' {}", self.facts.conversion());
-        let statement = statement.replace("{row}", ROW).replace("{clock}", CLOCK);
+        let name = format!("CONVERT(CONVERT(X'{}' {}", hex(lock), self.facts.conversion());
+        let statement = WORDS.iter().fold(statement.to_owned(), |text, (word, meaning)| {
+            text.replace(word, meaning)
+        });
         statement
             .replace(
                 "{is_writable}",
@@ -283,15 +353,19 @@ impl Link {
 
     async fn rows<T: FromRow>(&mut self, statement: String) -> Result<Vec<T>, Error> {
         let read = |row| T::from_row_opt(row).map_err(|error| DriverError::FromRow { row: error.0 }.into());
-        self.query(statement).await?.into_iter().map(read).collect()
+        let (rows, _changed) = self.query(statement).await?;
+        rows.into_iter().map(read).collect()
     }
 
-    async fn query(&mut self, statement: String) -> Result<Vec<Row>, Error> {
+    /// The rows, and how many the statement has changed.
+    async fn query(&mut self, statement: String) -> Result<(Vec<Row>, u64), Error> {
         while self.tasks.try_join_next().is_some() {}
         let mut connection = Arc::clone(&self.connection).lock_owned().await;
         let (answer, answered) = oneshot::channel();
-        self.tasks
-            .spawn(async move { drop(answer.send(connection.query::<Row, _>(statement).await)) });
+        self.tasks.spawn(async move {
+            let rows = connection.query::<Row, _>(statement).await;
+            drop(answer.send(rows.map(|rows| (rows, connection.affected_rows()))));
+        });
         answered.await.map_err(|_| DriverError::ConnectionClosed)?
     }
 }
@@ -304,9 +378,24 @@ const SETTINGS: &str = "autocommit = 1, sql_mode = '', time_zone = '+00:00', sql
 const TRANSACTIONS: &str =
     "COMMIT AND NO CHAIN NO RELEASE; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE";
 
-/// MySQL ignores the letter case in the names of locks, and MariaDB doesn't.
-const ROW: &str = "CAST(/*!50700 LOWER */({name}) AS BINARY)";
-const CLOCK: &str = "FLOOR(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000)";
+const WORDS: [(&str, &str); 12] = [
+    ("{locks}", "fencegate_locks"),
+    ("{leases}", "fencegate_leases"),
+    ("{runs}", "fencegate_runs"),
+    ("{key_column}", "name"),
+    ("{key_type}", "VARBINARY(255)"),
+    // MySQL ignores the letter case in the names of locks, and MariaDB doesn't.
+    ("{key}", "CAST(/*!50700 LOWER */({name}) AS BINARY)"),
+    ("{session_column}", "connection"),
+    (
+        "{now}",
+        "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))",
+    ),
+    ("{clock}", "FLOOR(UNIX_TIMESTAMP(SYSDATE(6)) * 1000000)"),
+    ("{occupant}", "IS_USED_LOCK({name})"),
+    ("{unless_there}", "ON DUPLICATE KEY UPDATE name = name"),
+    ("{engine}", " ENGINE=InnoDB"),
+];
 const IS_WRITABLE: &str = "@@read_only IN ('0', 'OFF')";
 
 const KEEP: &str = "SELECT IS_USED_LOCK({name}) <=> CONNECTION_ID(), {is_writable}";
@@ -314,21 +403,23 @@ const RELEASE: &str = "DO RELEASE_LOCK({name})";
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS fencegate_locks \
     (name VARBINARY(255) PRIMARY KEY, epoch BIGINT UNSIGNED NOT NULL, connection BIGINT UNSIGNED NOT NULL) ENGINE=InnoDB";
-const COUNT: &str = "INSERT INTO fencegate_locks VALUES ({row}, {clock}, CONNECTION_ID()) \
-    ON DUPLICATE KEY UPDATE epoch = GREATEST(epoch + 1, {clock}), connection = CONNECTION_ID()";
+/// It changes nothing if a lease has got the last token, unless that lease has ended. The second assignment sees the first.
+const COUNT: &str = "INSERT INTO fencegate_locks VALUES ({key}, {clock}, CONNECTION_ID()) \
+    ON DUPLICATE KEY UPDATE connection = IF(connection <> 0 OR epoch = {ended_lease}, CONNECTION_ID(), 0), \
+    epoch = IF(connection <> 0, GREATEST(epoch + 1, {clock}), epoch)";
 /// The number that this connection has counted, the clock, and the table's engine. A connection that has lost
 /// the lock gets no row, so it never reads its successor's number. `read_only` doesn't stop an administrator's
 /// account from counting.
 const OWN: &str = "SELECT epoch, CAST({clock} AS UNSIGNED), (SELECT MAX(engine) FROM information_schema.tables \
     WHERE table_schema = DATABASE() AND table_name = 'fencegate_locks') FROM fencegate_locks \
-    WHERE name = {row} AND connection = CONNECTION_ID() AND IS_USED_LOCK({name}) = CONNECTION_ID() AND {is_writable}";
-/// The last number, and whether the connection that it was given to still holds the lock.
-const STATE: &str = "epoch, connection <=> IS_USED_LOCK({name}) FROM fencegate_locks WHERE name = {row}";
+    WHERE name = {key} AND connection = CONNECTION_ID() AND IS_USED_LOCK({name}) = CONNECTION_ID() AND {is_writable}";
+/// The last number, whether the connection that it was given to still holds the lock, and whether a lease has got it.
+const STATE: &str =
+    "epoch, connection <=> IS_USED_LOCK({name}), connection = 0 FROM fencegate_locks WHERE name = {key}";
 
 const WRITE_NOTHING: &str = "UPDATE fencegate_locks SET epoch = 0 WHERE FALSE";
 
 const OVERRIDES: &str = "the lock is on a server with read_only, because this account may write there; it \
     excludes no holder on the primary. Use an account without that right, or --name, for all holders at once";
 const FORGETFUL: [&str; 2] = ["MEMORY", "MYISAM"];
-const OTHER_CONNECTION: &str =
-    "a different connection answered, or the server has become read-only; is there a proxy in front of it?";
+const OTHER_CONNECTION: &str = "a different connection answered, or the server has become read-only; behind a proxy, use --lease on all hosts of the job";

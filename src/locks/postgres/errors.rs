@@ -7,7 +7,7 @@ use super::SERVICE;
 use crate::clients::postgres::{has_class, text_of};
 use crate::locks::Trouble;
 use crate::locks::sql::login::LoginError;
-use crate::locks::sql::lost;
+use crate::locks::sql::{NO_POOLER, lost};
 
 impl From<Error> for Trouble {
     fn from(error: Error) -> Trouble {
@@ -40,7 +40,13 @@ pub(super) fn at_login(error: Error) -> LoginError {
             return refused(&text, "PostgreSQL 14 or newer is needed").into();
         }
         // PgBouncer has one code for all its errors.
-        Some("08P01") if text.contains("startup parameter") => refused(&text, NO_POOLER),
+        Some("08P01") if text.contains("startup parameter") => {
+            return refused(
+                &text,
+                &format!("this is a pooler, so {NO_POOLER}. With --lease, the URL must have no `options`"),
+            )
+            .into();
+        }
         Some("08P01") if text.contains("authentication failed") || text.contains("SSL required") => {
             refused(&text, &check)
         }
@@ -74,4 +80,3 @@ fn refused(text: &str, cure: &str) -> Trouble {
 }
 
 pub(super) const GRANT: &str = "GRANT SELECT, INSERT, UPDATE ON fencegate_locks TO PUBLIC";
-pub(super) const NO_POOLER: &str = "connect to PostgreSQL itself, without a pooler";

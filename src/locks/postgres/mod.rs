@@ -1,7 +1,8 @@
-//! A lock in PostgreSQL: an advisory lock of a session. `idle_session_timeout` gives it a lease. `sql/mod.rs`
+//! A lock in PostgreSQL. A session lock is an advisory lock, which `idle_session_timeout` ends. `sql/mod.rs`
 //! describes the rest.
 
 mod errors;
+mod pooler;
 mod server;
 mod session;
 mod settings;
@@ -13,7 +14,7 @@ use self::session::Host;
 use self::settings::Settings;
 pub(crate) use self::settings::{PostgresUrlError, is_direct_service};
 use super::naming::Naming;
-use super::sql::{Members, SqlLock};
+use super::sql::{Database, Members, SessionLock, SqlLease};
 use super::{OBSERVER_TTL, Service, variable};
 use crate::base::TokenFormat;
 use crate::endpoint::lock_url::{Form, LockUrl};
@@ -25,14 +26,19 @@ pub(super) const SERVICE: Service = Service {
     naming: Naming::Integers,
     example: "postgres://USER@HOST/DATABASE?lock=NAME",
     password: "PGPASSWORD or ~/.pgpass",
-    open: |url, ttl, warnings| Ok(Box::new(lock(url, ttl, warnings)?)),
-    observe: |url| Ok(Box::new(lock(url, OBSERVER_TTL, &mut Vec::new())?)),
+    open: |url, ttl, warnings| Ok(Box::new(SessionLock::new(database(url, ttl, warnings)?))),
+    open_lease: Some(|url, ttl, warnings| Ok(Box::new(SqlLease::new(database(url, ttl, warnings)?)))),
+    observe: |url| Ok(Box::new(database(url, OBSERVER_TTL, &mut Vec::new())?)),
     format: TokenFormat::Integer,
     follow: None,
     open_barrier: None,
 };
 
-fn lock(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlLock<Host>, PostgresUrlError> {
+fn database(
+    url: &LockUrl,
+    ttl: Duration,
+    warnings: &mut Vec<String>,
+) -> Result<Database<Host>, PostgresUrlError> {
     let settings = Settings::read(url, &variable, warnings)?;
     let hosts = settings
         .places
@@ -43,7 +49,7 @@ fn lock(url: &LockUrl, ttl: Duration, warnings: &mut Vec<String>) -> Result<SqlL
         ttl,
         takes_first: settings.is_original,
     };
-    Ok(SqlLock::new(members, &url.name))
+    Ok(Database::new(members, &url.name))
 }
 
 /// The first server of a URL, for `StoreUrl`. Nothing but the URL says where it is.

@@ -1,6 +1,7 @@
 //! The statements with which a session takes, renews and reads advisory locks, and counts their holders.
 
 mod queue;
+mod tables;
 
 use std::time::Duration;
 
@@ -9,23 +10,31 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error, Row};
 
-use super::errors::{self, GRANT, NO_POOLER};
 use super::server::Server;
 use super::settings::{Place, Settings};
+use super::{errors, pooler};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::clients::ConnectionEnd;
 use crate::clients::postgres::Connection;
+use crate::clients::warnings::warn;
 use crate::locks::observer::{LockState, replica};
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::{PATIENCE, within};
-use crate::locks::sql::{self, About, LOGIN_MAX, Member, Role, TRY_MAX, loses_numbers, lost};
+use crate::locks::sql::statements::{Access, Answer, StatementError};
+use crate::locks::sql::{
+    self, About, Counter, LOGIN_MAX, Member, NO_POOLER, Purpose, Role, TRY_MAX, loses_numbers, lost,
+};
 use crate::locks::{Number, Taken, Trouble};
 use crate::net::as_libpq::UnfitOption;
 
 /// One host of a lock's URL.
 #[derive(Clone)]
 pub(super) struct Host {
+    /// With the user's options alone.
     server: Server,
+    /// With the options of a session lock too.
+    for_session_lock: Server,
     ttl: Duration,
     /// The application's schema.
     schema: Option<String>,
@@ -39,22 +48,41 @@ pub(super) struct Session {
     about: About,
     /// The advisory lock's key.
     key: i64,
+    name: String,
+    /// The quoted schema of the table `fencegate_locks`, once it was looked up.
+    schema: Option<String>,
+    settings: SessionSettings,
+}
+
+/// Whether the options of a session lock have reached the server.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SessionSettings {
+    /// The session has begun with them, so it is this client's own.
+    FromLogin,
+    /// A pooler has dropped them.
+    OtherTimeout,
+    /// A pooler may have set them, or the user may not see that.
+    Unknown,
 }
 
 impl Host {
     pub(super) fn new(settings: &Settings, place: &Place, ttl: Duration) -> Result<Host, UnfitOption> {
         let mut server = Server::new(settings, place, ttl)?;
+        if !settings.options.is_empty() {
+            server.config.options(&settings.options);
+        }
         // These go before the settings of the server, the database and the role, and before the user's options.
-        // A pooler that shares sessions refuses them.
         let options = format!(
             "{} -c idle_session_timeout={} -c tcp_keepalives_idle={} {OPTIONS}",
             settings.options,
             ttl.as_millis(),
             sql::keepalive(ttl).as_secs()
         );
-        server.config.options(options.trim_start());
+        let mut for_session_lock = server.clone();
+        for_session_lock.config.options(options.trim_start());
         Ok(Host {
             server,
+            for_session_lock,
             ttl,
             schema: settings.schema.clone(),
             is_alone: settings.places.len() == 1,
@@ -65,34 +93,21 @@ impl Host {
     async fn prepare(&self, link: Connection, name: &str) -> Result<Session, Error> {
         let began = Instant::now();
         let client = &link.client;
-        let unlimit = async {
-            match link.version {
-                // Older servers would refuse a login with this option.
-                17.. => client.batch_execute("SET transaction_timeout = 0").await,
-                _ => Ok(()),
-            }
-        };
         let facts = async { client.query_typed_one(FACTS, &[(&name, Type::TEXT)]).await };
-        let (unlimited, facts, risks) =
-            tokio::join!(biased; unlimit, facts, client.query_typed_one(RISKS, &[]));
-        let facts = unlimited.and(facts)?;
+        let (facts, risks) = tokio::join!(biased; facts, client.query_typed_one(RISKS, &[]));
+        let facts = facts?;
         let risks = risks.ok();
         let about = About {
             identity: facts.get("identity"),
             role: self.role(&facts, risks.as_ref()),
             round_trip: began.elapsed(),
-            warnings: risks
-                .as_ref()
-                .map(|risks| self.warnings(risks))
-                .unwrap_or_default(),
+            warnings: risks.as_ref().map(warnings).unwrap_or_default(),
         };
-        if about.role == Role::Reluctant {
-            client
-                .batch_execute("SET default_transaction_read_only = off")
-                .await?;
-        }
         Ok(Session {
             key: name.parse().unwrap_or_else(|_| facts.get("hash")),
+            name: name.to_owned(),
+            schema: None,
+            settings: risks.map_or(SessionSettings::Unknown, |risks| self.settings(&risks)),
             host: self.clone(),
             link,
             about,
@@ -111,29 +126,13 @@ impl Host {
         }
     }
 
-    fn warnings(&self, risks: &Row) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if risks.get::<_, &str>("fsync") == "off" {
-            warnings.push(loses_numbers("PostgreSQL has fsync=off", "set fsync=on"));
+    fn settings(&self, risks: &Row) -> SessionSettings {
+        let is_ttl = u128::try_from(risks.get::<_, i64>("lease")) == Ok(self.ttl.as_millis());
+        match (is_ttl, risks.get("is_from_login")) {
+            (true, true) => SessionSettings::FromLogin,
+            (true, false) => SessionSettings::Unknown,
+            (false, _) => SessionSettings::OtherTimeout,
         }
-        if risks.get("is_unlogged") {
-            let cure = "run: ALTER TABLE fencegate_locks SET LOGGED";
-            warnings.push(loses_numbers("the table fencegate_locks is unlogged", cure));
-        }
-        let schemas: Vec<&str> = risks.get("schemas");
-        if schemas.len() > 1 {
-            warnings.push(format!(
-                "the schemas {} each have a table fencegate_locks; holders and gates that use different ones \
-                don't know each other's tokens. Keep one, in the search_path of all their roles",
-                schemas.join(" and ")
-            ));
-        }
-        if u128::try_from(risks.get::<_, i64>("lease")) != Ok(self.ttl.as_millis()) {
-            warnings.push(format!(
-                "the session's idle_session_timeout is not the ttl, so two jobs may get the lock, or none; {NO_POOLER}"
-            ));
-        }
-        warnings
     }
 }
 
@@ -146,8 +145,11 @@ impl Member for Host {
         self.server.address.clone()
     }
 
-    async fn open(&self, name: &str) -> Result<Session, Trouble> {
-        let link = self.server.log_in().await?;
+    async fn open(&self, name: &str, purpose: Purpose) -> Result<Session, Trouble> {
+        let link = match purpose {
+            Purpose::SessionLock => self.for_session_lock.log_in().await?,
+            Purpose::Statements => self.server.log_in().await?,
+        };
         within(LOGIN_MAX, self.prepare(link, name)).await
     }
 }
@@ -158,20 +160,29 @@ impl sql::Session for Session {
     }
 
     async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
+        self.prepare_for_session_lock().await?;
         let commit_time = self.until_writable(progress).await?;
         if !queue::take(self.client(), self.key, wait, progress).await? {
             return Ok(None);
         }
-        let mut asked_at = boot_now();
-        progress.note(Obstacle::Commit);
         // The table may have been locked during the wait. A waiter then gives the lock up, and begins again.
         let patience = match wait {
             true => COUNT_MAX + (commit_time + self.about.round_trip) * 4,
             false => TRY_MAX,
         };
-        let number = timeout(patience, self.count())
-            .await
-            .map_err(|_late| progress.trouble())??;
+        let mut ended_lease = 0;
+        let (number, mut asked_at) = loop {
+            let asked_at = boot_now();
+            progress.note(Obstacle::Commit);
+            let counting = timeout(patience, self.count(ended_lease));
+            if let Some(number) = counting.await.map_err(|_late| progress.trouble())?? {
+                break (number, asked_at);
+            }
+            match sql::after_lease(self, wait, progress).await? {
+                Some(token) => ended_lease = token,
+                None => return self.release().await.map(|()| None),
+            }
+        };
         // The commit may have waited for a standby or for a lock on the table.
         if boot_now().since(asked_at) > self.host.ttl / 10 {
             asked_at = self.keep().await?;
@@ -184,14 +195,14 @@ impl sql::Session for Session {
         let kept = self.about_lock(KEEP).await;
         match kept.map_err(|error| errors::at_renewal(&error))?.get(0) {
             true => Ok(asked_at),
-            false => Err(lost(
-                "a different session answered; is there a pooler in front of the server?",
-            )),
+            false => Err(lost(&format!(
+                "a different session answered; behind a pooler, {NO_POOLER}"
+            ))),
         }
     }
 
-    fn is_cut(&self) -> bool {
-        self.client().is_closed()
+    fn end(&self) -> &ConnectionEnd {
+        &self.link.end
     }
 
     async fn release(&mut self) -> Result<(), Trouble> {
@@ -207,7 +218,7 @@ impl sql::Session for Session {
         let _best_effort = timeout(PATIENCE, cancelling).await;
     }
 
-    async fn read(&mut self, locks: &[String]) -> Result<Vec<LockState>, Trouble> {
+    async fn read(&mut self, locks: &[String]) -> Result<Vec<Counter>, Trouble> {
         let standby = self.client().query_typed_one("SELECT pg_is_in_recovery()", &[]);
         let (standby, mut states) = tokio::join!(standby, self.states(locks));
         if standby?.get(0) {
@@ -215,11 +226,31 @@ impl sql::Session for Session {
         }
         if is(&states, &[SqlState::UNDEFINED_TABLE]) {
             if !self.find_table().await? {
-                return Ok(vec![LockState::Free(None); locks.len()]);
+                return Ok(vec![Counter::Known(LockState::Free(None)); locks.len()]);
             }
             states = self.states(locks).await;
         }
         Ok(states?)
+    }
+
+    fn lock(&self) -> &str {
+        &self.name
+    }
+
+    fn fill(&self, statement: &str, lock: &str) -> String {
+        self.with_words(statement, lock)
+    }
+
+    fn literal(text: &str) -> String {
+        tables::literal(text)
+    }
+
+    async fn run(&mut self, statement: &str, access: Access) -> Result<Answer, StatementError> {
+        self.run_beside_table(statement, access).await
+    }
+
+    async fn prepare_for_lease(&mut self) -> Result<(), StatementError> {
+        Ok(self.choose_only_table().await?)
     }
 }
 
@@ -228,25 +259,62 @@ impl Session {
         &self.link.client
     }
 
+    /// The settings come after the check, because they would stay in a session that a pooler shares.
+    async fn prepare_for_session_lock(&self) -> Result<(), Trouble> {
+        let patience = PATIENCE + self.about.round_trip * 3;
+        let checking = pooler::shares_sessions(self.client(), &self.host.for_session_lock, patience);
+        if self.settings != SessionSettings::FromLogin && within(TRY_MAX, checking).await? {
+            return Err(Trouble::Refused(format!(
+                "a pooler shares the server's sessions between its clients, so no session can keep the lock; {NO_POOLER}"
+            )));
+        }
+        if self.settings == SessionSettings::OtherTimeout {
+            warn(&format!(
+                "the session's idle_session_timeout is not the ttl, so two jobs may get the lock, or none; {NO_POOLER}"
+            ));
+        }
+        let settings = [
+            // Older servers would refuse a login with this option.
+            (self.link.version >= 17, "SET transaction_timeout = 0"),
+            (
+                self.about.role == Role::Reluctant,
+                "SET default_transaction_read_only = off",
+            ),
+        ];
+        for (_, statement) in settings.iter().filter(|(is_needed, _)| *is_needed) {
+            within(TRY_MAX, self.client().batch_execute(statement)).await?;
+        }
+        Ok(())
+    }
+
     async fn about_lock(&self, statement: &str) -> Result<Row, Error> {
         self.client()
             .query_typed_one(statement, &[(&self.key, Type::INT8)])
             .await
     }
 
-    async fn states(&self, locks: &[String]) -> Result<Vec<LockState>, Error> {
+    async fn states(&self, locks: &[String]) -> Result<Vec<Counter>, Error> {
         let keys: Vec<Option<i64>> = locks.iter().map(|lock| lock.parse().ok()).collect();
-        let client = self.client();
-        let rows = client
-            .query_typed(STATES, &[(&locks, Type::TEXT_ARRAY), (&keys, Type::INT8_ARRAY)])
+        let statement = self.with_words(STATES, "");
+        let rows = self
+            .client()
+            .query_typed(
+                &statement,
+                &[(&locks, Type::TEXT_ARRAY), (&keys, Type::INT8_ARRAY)],
+            )
             .await?;
-        let number = |last: i64| Number::of(last.unsigned_abs());
-        let state = |row: &Row| LockState::of(row.get::<_, Option<i64>>(0).map(number), row.get(1));
+        let state = |row: &Row| {
+            let last = row.get::<_, Option<i64>>(0).map(i64::unsigned_abs);
+            match last.filter(|_| row.get(2)) {
+                Some(token) => Counter::OfLease(token),
+                None => Counter::Known(LockState::of(last.map(Number::of), row.get(1))),
+            }
+        };
         Ok(rows.iter().map(state).collect())
     }
 
     /// Waits until a number could be committed, or another session has the lock. Returns how long a commit took.
-    async fn until_writable(&self, progress: &Progress) -> Result<Duration, Trouble> {
+    async fn until_writable(&mut self, progress: &Progress) -> Result<Duration, Trouble> {
         while !queue::is_held(self.client(), self.key).await? {
             sql::note_write(progress);
             let began = Instant::now();
@@ -263,15 +331,15 @@ impl Session {
 
     /// Counts, and takes that back. The commit still waits for the standbys, but keeps no row locked meanwhile.
     /// False if another session is in the way.
-    async fn rehearse(&self) -> Result<bool, Trouble> {
-        let count = COUNT.replace("$1", &format!("'{}'", self.key));
-        let statements =
-            format!("BEGIN; SET LOCAL lock_timeout = '1s'; SAVEPOINT s; {count}; ROLLBACK TO s; COMMIT");
-        let mut tried = self.client().batch_execute(&statements).await;
+    async fn rehearse(&mut self) -> Result<bool, Trouble> {
+        let statements = |count: String| {
+            format!("BEGIN; SET LOCAL lock_timeout = '1s'; SAVEPOINT s; {count}; ROLLBACK TO s; COMMIT")
+        };
+        let mut tried = self.client().batch_execute(&statements(self.counting(0))).await;
         if is(&tried, &[SqlState::UNDEFINED_TABLE]) {
             self.client().batch_execute("ROLLBACK").await?;
             self.provide_table().await?;
-            tried = self.client().batch_execute(&statements).await;
+            tried = self.client().batch_execute(&statements(self.counting(0))).await;
         }
         if is(&tried, &[SqlState::LOCK_NOT_AVAILABLE]) {
             self.client().batch_execute("ROLLBACK").await?;
@@ -281,62 +349,53 @@ impl Session {
         Ok(true)
     }
 
-    /// Counts this session as a holder, and returns its number.
-    async fn count(&self) -> Result<u64, Trouble> {
-        let mut counted = self.about_lock(COUNT).await;
+    /// Counts this session as a holder, and returns its number. `None` if a lease has got the last token, unless that
+    /// token is `ended_lease`.
+    async fn count(&mut self, ended_lease: u64) -> Result<Option<u64>, Trouble> {
+        let mut counted = self
+            .client()
+            .query_typed_opt(&self.counting(ended_lease), &[])
+            .await;
         if is(&counted, &[SqlState::UNDEFINED_TABLE]) {
             self.provide_table().await?;
-            counted = self.about_lock(COUNT).await;
+            counted = self
+                .client()
+                .query_typed_opt(&self.counting(ended_lease), &[])
+                .await;
         }
-        let counted = counted?;
-        let [number, clock] = [0, 1].map(|at| counted.get::<_, i64>(at).unsigned_abs());
-        sql::warn_if_ahead(number, clock);
-        Ok(number)
+        Ok(counted?.map(|row| {
+            let [number, clock] = [0, 1].map(|at| row.get::<_, i64>(at).unsigned_abs());
+            sql::warn_if_ahead(number, clock);
+            number
+        }))
     }
 
-    /// The table belongs in the role's own search path, where holders with any URL find it. The application's
-    /// schema is only for a role that may not make it there.
-    async fn provide_table(&self) -> Result<(), Trouble> {
-        if self.host.schema.is_some() && self.find_table().await? {
-            return Ok(());
-        }
-        if self.make_table("").await? || self.find_table().await? {
-            return Ok(());
-        }
-        if let Some(schema) = &self.host.schema
-            && self
-                .make_table(&format!("\"{}\".", schema.replace('"', "\"\"")))
-                .await?
-            && self.find_table().await?
-        {
-            return Ok(());
-        }
-        Err(Trouble::Refused(format!(
-            "the user may not make the table that counts the locks' holders; as an administrator, run: \
-            CREATE TABLE IF NOT EXISTS {TABLE}; {GRANT}"
-        )))
+    fn counting(&self, ended_lease: u64) -> String {
+        self.with_words(
+            &COUNT.replace("{ended_lease}", &ended_lease.to_string()),
+            &self.name,
+        )
     }
+}
 
-    /// False if the user may not do that.
-    async fn make_table(&self, prefix: &str) -> Result<bool, Error> {
-        let statement = format!("CREATE TABLE IF NOT EXISTS {prefix}{TABLE}");
-        match self.client().batch_execute(&statement).await {
-            made if is(&made, &MADE_BY_ANOTHER) => Ok(true),
-            made if is(
-                &made,
-                &[SqlState::INSUFFICIENT_PRIVILEGE, SqlState::INVALID_SCHEMA_NAME],
-            ) =>
-            {
-                Ok(false)
-            }
-            made => made.map(|()| true),
-        }
+fn warnings(risks: &Row) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if risks.get::<_, &str>("fsync") == "off" {
+        warnings.push(loses_numbers("PostgreSQL has fsync=off", "set fsync=on"));
     }
-
-    /// Looks for the table in all schemas, and adds its schema to the end of the search path.
-    async fn find_table(&self) -> Result<bool, Error> {
-        Ok(self.client().query_typed_opt(FIND, &[]).await?.is_some())
+    if risks.get("is_unlogged") {
+        let cure = "run: ALTER TABLE fencegate_locks SET LOGGED";
+        warnings.push(loses_numbers("the table fencegate_locks is unlogged", cure));
     }
+    let schemas: Vec<&str> = risks.get("schemas");
+    if schemas.len() > 1 {
+        warnings.push(format!(
+            "the schemas {} each have a table fencegate_locks; holders and gates that use different ones \
+                don't know each other's tokens. Keep one, in the search_path of all their roles",
+            schemas.join(" and ")
+        ));
+    }
+    warnings
 }
 
 fn is<T>(result: &Result<T, Error>, codes: &[SqlState]) -> bool {
@@ -356,6 +415,7 @@ const FACTS: &str = "SELECT hashtextextended($1, 0) AS hash, pg_is_in_recovery()
 /// A lock works without this answer.
 const RISKS: &str = "SELECT current_setting('fsync') AS fsync,
     (extract(epoch FROM current_setting('idle_session_timeout')::interval) * 1000)::bigint AS lease,
+    EXISTS (SELECT FROM pg_settings WHERE name = 'idle_session_timeout' AND source = 'client') AS is_from_login,
     EXISTS (SELECT FROM pg_class WHERE relname = 'fencegate_locks' AND relpersistence = 'u') AS is_unlogged,
     ARRAY (SELECT relnamespace::regnamespace::text FROM pg_class
         WHERE relname = 'fencegate_locks' AND relkind = 'r' ORDER BY 1) AS schemas,
@@ -368,31 +428,20 @@ const KEEP: &str =
     AND granted AND objsubid = 1 AND (classid::bigint << 32 | objid::bigint) = $1)";
 const RELEASE: &str = "SELECT pg_advisory_unlock_all()";
 
-const TABLE: &str = "fencegate_locks (lock bigint PRIMARY KEY, epoch bigint NOT NULL, pid integer NOT NULL)";
-/// Another holder has made the table at the same moment.
-const MADE_BY_ANOTHER: [SqlState; 3] = [
-    SqlState::UNIQUE_VIOLATION,
-    SqlState::DUPLICATE_TABLE,
-    SqlState::DUPLICATE_OBJECT,
-];
-const FIND: &str = "SELECT set_config('search_path',
-        concat_ws(', ', nullif(current_setting('search_path'), ''), relnamespace::regnamespace), false)
-    FROM (SELECT relnamespace FROM pg_class WHERE relname = 'fencegate_locks' AND relkind = 'r'
-        AND relpersistence <> 't' AND has_schema_privilege(relnamespace, 'USAGE')
-        AND has_table_privilege(oid, 'SELECT') ORDER BY oid LIMIT 1) AS oldest";
 /// The new number, and the server's clock.
-const COUNT: &str = "INSERT INTO fencegate_locks AS last (lock, epoch, pid)
-    VALUES ($1, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint, pg_backend_pid())
+const COUNT: &str = "INSERT INTO {locks} AS last (lock, epoch, pid)
+    VALUES ({key}, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint, pg_backend_pid())
     ON CONFLICT (lock) DO UPDATE SET epoch = greatest(last.epoch + 1, excluded.epoch), pid = excluded.pid
+    WHERE last.pid <> 0 OR last.epoch = {ended_lease}
     RETURNING epoch, (extract(epoch FROM clock_timestamp()) * 1000000)::bigint";
 
-/// For each lock its last number, and whether the session that it was given to still holds the lock. A session
-/// that is younger than the number has only got the same process id.
+/// For each lock its last number, whether the session that it was given to still holds the lock, and whether it was
+/// given to a lease. A session that is younger than the number has only got the same process id.
 const STATES: &str = "WITH held AS MATERIALIZED (SELECT classid::bigint << 32 | objid::bigint AS key, pid,
         (SELECT extract(epoch FROM backend_start) * 1000000 FROM pg_stat_get_activity(pg_locks.pid)) AS began
         FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1 AND mode = 'ExclusiveLock'
         AND database = (SELECT oid FROM pg_database WHERE datname = current_database()))
-    SELECT epoch, held.pid IS NOT NULL AND (began > epoch) IS NOT TRUE
+    SELECT epoch, held.pid IS NOT NULL AND (began > epoch) IS NOT TRUE, last.pid = 0
     FROM unnest($1, $2) WITH ORDINALITY AS asked (name, key, place)
-    LEFT JOIN fencegate_locks AS last ON lock = coalesce(asked.key, hashtextextended(name, 0))
+    LEFT JOIN {locks} AS last ON lock = coalesce(asked.key, hashtextextended(name, 0))
     LEFT JOIN held ON held.key = lock AND held.pid = last.pid ORDER BY place";

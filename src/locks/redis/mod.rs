@@ -14,6 +14,7 @@ mod node;
 mod observer;
 mod primary;
 mod redlock;
+mod runs;
 mod settings;
 mod target;
 mod url_error;
@@ -34,7 +35,8 @@ use self::target::{Kind, Target};
 pub(super) use self::url_error::RedisUrlError;
 use super::naming::Naming;
 use super::obstacle::{Obstacle, Progress};
-use super::{LockClient, Number, Service, Taken, Trouble};
+use super::runs::StoredRuns;
+use super::{Holder, LockClient, Number, RunsError, Service, Taken, Trouble};
 use crate::base::{Moment, TokenFormat};
 use crate::endpoint::lock_url::{Form, LockUrl};
 
@@ -56,6 +58,7 @@ pub(super) const SERVICE: Service = Service {
     example: "redis://HOST:PORT/NAME",
     password: "REDISCLI_AUTH",
     open: |url, ttl, _| Ok(Box::new(RedisLock::new(url, ttl)?)),
+    open_lease: None,
     observe: |url| Ok(Box::new(RedisObserver::new(url)?)),
     format: TokenFormat::Integer,
     follow: None,
@@ -74,11 +77,8 @@ pub(crate) fn redis_database(text: &str, name: Option<&str>) -> Option<RedisData
     let service = super::service_of(text)
         .ok()
         .filter(|service| service.schemes == SERVICE.schemes)?;
-    let target = Target::read(
-        &service.lock_url(text, name, &mut Vec::new()).ok()?,
-        HEDGE_DELAY_MIN,
-    )
-    .ok()?;
+    let url = LockUrl::of_lock(text, name, (service.port, service.form), &mut Vec::new()).ok()?;
+    let target = Target::read(&url, HEDGE_DELAY_MIN).ok()?;
     Some(RedisDatabase {
         hosts: target.hosts,
         number: target.access.database,
@@ -198,6 +198,25 @@ impl LockClient for RedisLock {
     async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
         let seen = observer::look(&mut self.servers, std::slice::from_ref(&self.locker.lock)).await?;
         Ok(seen.into_iter().flatten().find_map(|seen| seen.proven_number()))
+    }
+
+    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
+        let mut seen = observer::look(&mut self.servers, std::slice::from_ref(&self.locker.lock)).await?;
+        let seen = seen.pop().flatten();
+        let seen =
+            seen.ok_or_else(|| Trouble::Away("the servers don't agree on the lock's holder".into()))?;
+        Ok(seen.is_locked().then(|| Holder {
+            token: seen.proven_number(),
+            ..Holder::default()
+        }))
+    }
+
+    async fn load_runs(&mut self) -> Result<StoredRuns, RunsError> {
+        runs::load(&mut self.servers, &self.locker.lock).await
+    }
+
+    async fn save_runs(&mut self, token: u64, text: &str) -> Result<(), RunsError> {
+        runs::save(&mut self.servers, &self.locker.lock, token, text).await
     }
 }
 

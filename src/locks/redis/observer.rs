@@ -94,6 +94,10 @@ impl Observer for RedisObserver {
 }
 
 impl Seen {
+    pub(super) fn is_locked(&self) -> bool {
+        self.key != Key::Missing
+    }
+
     /// The holder's number, if it stands in the lock's key itself.
     pub(super) fn proven_number(&self) -> Option<Number> {
         match &self.key {

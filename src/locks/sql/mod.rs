@@ -1,29 +1,37 @@
-//! What the locks in PostgreSQL and in MySQL have in common. The lock belongs to a session on the primary, and
-//! the server's limit for a silent session is its lease. A row in the table `fencegate_locks` counts the
-//! holders.
+//! What the locks in PostgreSQL and in MySQL have in common. There are two kinds: a [`SessionLock`] belongs to a session
+//! on the primary, and a [`SqlLease`] is a row that expires. One row in the table `fencegate_locks` counts the holders
+//! of both.
 //!
 //! The number is committed before the work begins: a number that was rolled back with a lost connection would
 //! go to the next holder too. It is the last number plus one, or the server's time in microseconds if that is
 //! larger. So a server that lost the last commits in a failover doesn't go back, as far as the servers' clocks
 //! agree.
-//!
-//! A session that has the lock and can't commit its number looks like a holder to all others. So a client first
-//! checks that it can write, and takes the lock only then.
 
+mod database;
+mod lease;
+mod lease_row;
 pub(super) mod login;
 pub(super) mod options;
 mod primary;
+mod runs;
+mod session_lock;
+pub(super) mod statements;
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
+pub(super) use self::database::Database;
+pub(super) use self::lease::SqlLease;
+pub(super) use self::lease_row::{Counter, after_lease};
 pub(super) use self::primary::Members;
-use super::observer::{LockState, Observer};
+pub(super) use self::session_lock::SessionLock;
+use self::statements::{Access, Answer, StatementError};
 use super::obstacle::{Obstacle, Progress};
-use super::servers::{PATIENCE, within};
-use super::{ASK_AGAIN, Doing, LockClient, Number, Taken, Trouble};
+use super::servers::PATIENCE;
+use super::{ASK_AGAIN, Taken, Trouble};
 use crate::base::Moment;
+use crate::clients::ConnectionEnd;
 use crate::clients::warnings::warn;
 
 /// One host of a URL, and the login there.
@@ -37,11 +45,20 @@ pub(super) trait Member {
     fn shown(&self) -> String;
 
     /// A new session for the lock `name`. It limits its own time.
-    async fn open(&self, name: &str) -> Result<Self::Session, Trouble>;
+    async fn open(&self, name: &str, purpose: Purpose) -> Result<Self::Session, Trouble>;
+}
+
+/// What a session is opened for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It needs its own settings, and must be shared with nobody.
+    SessionLock,
+    /// A pooler may send each of its statements to another session.
+    Statements,
 }
 
 /// A connection to a server. When it is dropped, the server ends the session and gives the lock back. The
-/// functions do what their namesakes in [`super::Lock`] and [`Observer`] promise.
+/// functions do what their namesakes in [`super::Lock`] and [`super::Observer`] promise for a session lock.
 pub(super) trait Session {
     fn about(&self) -> &About;
 
@@ -49,8 +66,10 @@ pub(super) trait Session {
 
     async fn keep(&mut self) -> Result<Moment, Trouble>;
 
+    fn end(&self) -> &ConnectionEnd;
+
     fn is_cut(&self) -> bool {
-        false
+        self.end().has_come()
     }
 
     async fn release(&mut self) -> Result<(), Trouble>;
@@ -58,7 +77,22 @@ pub(super) trait Session {
     /// Takes a session whose [`Session::take`] was dropped or has failed out of the lock's queue.
     async fn leave_queue(&mut self) {}
 
-    async fn read(&mut self, locks: &[String]) -> Result<Vec<LockState>, Trouble>;
+    async fn read(&mut self, locks: &[String]) -> Result<Vec<Counter>, Trouble>;
+
+    /// The name of the lock that it was opened for.
+    fn lock(&self) -> &str;
+
+    /// Fills in the words of [`statements`], for this lock.
+    fn fill(&self, statement: &str, lock: &str) -> String;
+
+    /// A text as a value of a statement.
+    fn literal(text: &str) -> String;
+
+    /// Fills in the words for its own lock, and runs the statement.
+    async fn run(&mut self, statement: &str, access: Access) -> Result<Answer, StatementError>;
+
+    /// Makes sure that the database has exactly one table `fencegate_locks`.
+    async fn prepare_for_lease(&mut self) -> Result<(), StatementError>;
 }
 
 /// What a new session has learned about its server.
@@ -81,135 +115,9 @@ pub(super) enum Role {
     Replica(&'static str),
 }
 
-/// A lock in a database, or the observer of many.
-pub(super) struct SqlLock<M: Member> {
-    members: Members<M>,
-    name: String,
-    session: Option<M::Session>,
-    state: State,
-    /// A login takes longer than `hold` waits for the number of another holder.
-    is_slow: bool,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    Idle,
-    /// The session has asked for the lock, and can't answer anything else.
-    Asks,
-    /// The client has given up its wait.
-    GaveUp,
-    Holds,
-}
-
-impl<M: Member> SqlLock<M> {
-    pub(super) fn new(members: Members<M>, name: &str) -> SqlLock<M> {
-        SqlLock {
-            members,
-            name: name.to_owned(),
-            session: None,
-            state: State::Idle,
-            is_slow: false,
-        }
-    }
-
-    async fn connect(&mut self) -> Result<M::Session, Trouble> {
-        let began = Instant::now();
-        let session = self.members.primary(&self.name).await?;
-        self.is_slow = began.elapsed() > PATIENCE / 2;
-        session.about().warnings.iter().for_each(|text| warn(text));
-        Ok(session)
-    }
-
-    async fn states(&mut self, locks: &[String]) -> Result<Vec<LockState>, Trouble> {
-        if self.state == State::Asks {
-            LockClient::release(self).await?;
-        }
-        let mut session = match self.session.take() {
-            Some(session) => session,
-            None => self.connect().await?,
-        };
-        let patience = PATIENCE + session.about().round_trip * 3;
-        let states = within(patience, session.read(locks)).await?;
-        self.session = Some(session);
-        Ok(states)
-    }
-}
-
-impl<M: Member> LockClient for SqlLock<M> {
-    async fn take(&mut self, wait: bool, progress: &Progress) -> Result<Option<Taken>, Trouble> {
-        // A call that was dropped may have left a session that still waits.
-        LockClient::release(self).await?;
-        (self.session, self.state) = (None, State::Idle);
-        let connected = self.connect().await?;
-        let identity = connected.about().identity.clone();
-        let session = self.session.insert(connected);
-        self.state = State::Asks;
-        let taken = tokio::select! {
-            biased;
-            taken = session.take(wait, progress) => taken,
-            trouble = self.members.moved_from(&identity, &self.name), if wait => Err(trouble),
-            () = sleep(TRY_MAX), if !wait => Err(match progress.obstacle() {
-                Obstacle::NoAnswer => Trouble::Away(format!("no answer within {TRY_MAX:?}")),
-                _ => progress.trouble(),
-            }),
-        };
-        if taken.is_err() {
-            session.leave_queue().await;
-        }
-        self.state = match taken {
-            Ok(Some(_)) => State::Holds,
-            Ok(None) | Err(_) => State::Idle,
-        };
-        taken.inspect_err(|_| self.session = None)
-    }
-
-    async fn keep(&mut self) -> Result<Moment, Trouble> {
-        // The lock lives in this session alone, so there is no other way to ask if the answer is late.
-        match &mut self.session {
-            Some(session) => session.keep().await,
-            None => Err(lost("it was given up")),
-        }
-    }
-
-    fn is_cut(&self) -> bool {
-        self.session.as_ref().is_some_and(Session::is_cut)
-    }
-
-    async fn release(&mut self) -> Result<(), Trouble> {
-        let state = self.state;
-        let Some(mut session) = self.session.take_if(|_| state != State::Idle) else {
-            return Ok(());
-        };
-        if state == State::Asks {
-            self.state = State::GaveUp;
-            session.leave_queue().await;
-            return Ok(());
-        }
-        self.state = State::Idle;
-        session.release().await
-    }
-
-    async fn holder(&mut self) -> Result<Option<Number>, Trouble> {
-        // The wait has shown that the lock is busy. Its number is not worth a slow login.
-        if std::mem::take(&mut self.is_slow) && self.state == State::GaveUp {
-            return Ok(None);
-        }
-        let locks = [self.name.clone()];
-        Ok(match self.states(&locks).await?[..] {
-            [LockState::Held(number)] => Some(number),
-            _ => None,
-        })
-    }
-}
-
-impl<M: Member> Observer for SqlLock<M> {
-    fn read<'a>(&'a mut self, locks: &'a [String]) -> Doing<'a, Vec<LockState>> {
-        Box::pin(self.states(locks))
-    }
-
-    fn batch_max(&self) -> usize {
-        M::BATCH_MAX
-    }
+/// How long a read may take.
+fn patience(session: &impl Session) -> Duration {
+    PATIENCE + session.about().round_trip * 4
 }
 
 /// Tells that another session blocks the table, and pauses before the next try.
@@ -255,6 +163,8 @@ pub(super) fn keepalive(ttl: Duration) -> Duration {
     ttl.clamp(Duration::from_secs(60), Duration::from_secs(32_767))
 }
 
+/// The cure if a session lock can't work.
+pub(super) const NO_POOLER: &str = "use --lease on all hosts of the job, or connect to the server itself";
 /// A login needs up to ten round trips.
 pub(super) const LOGIN_MAX: Duration = Duration::from_secs(15);
 /// How long a client that doesn't wait for holders waits for the server.

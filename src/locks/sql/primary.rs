@@ -7,7 +7,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{Member, Role, Session};
+use super::{Member, Purpose, Role, Session};
 use crate::clients::warnings::warn;
 use crate::locks::Trouble;
 use crate::locks::servers::PATIENCE;
@@ -33,8 +33,8 @@ enum Found<S> {
 
 impl<M: Member> Members<M> {
     /// A session on the primary.
-    pub(super) async fn primary(&self, name: &str) -> Answer<M> {
-        match self.choose(self.ask_all(name).await) {
+    pub(super) async fn primary(&self, name: &str, purpose: Purpose) -> Answer<M> {
+        match self.choose(self.ask_all(name, purpose).await) {
             Found::Primary(session) => Ok(session),
             Found::Several(trouble) | Found::None(trouble) => Err(trouble),
         }
@@ -45,7 +45,7 @@ impl<M: Member> Members<M> {
     pub(super) async fn moved_from(&self, identity: &str, name: &str) -> Trouble {
         loop {
             sleep(self.ttl.clamp(LOOK_MIN, LOOK_MAX)).await;
-            match self.choose(self.ask_all(name).await) {
+            match self.choose(self.ask_all(name, Purpose::Statements).await) {
                 Found::Primary(session) if session.about().identity != identity => {
                     return Trouble::Away("another server has become the primary".into());
                 }
@@ -57,9 +57,9 @@ impl<M: Member> Members<M> {
 
     /// Each member's answer. After the first session, the others get little more time: that session is silent
     /// meanwhile.
-    async fn ask_all(&self, name: &str) -> Vec<Answer<M>> {
+    async fn ask_all(&self, name: &str, purpose: Purpose) -> Vec<Answer<M>> {
         let began = Instant::now();
-        let numbered = async |(at, member): (usize, &M)| (at, ask(member, name).await);
+        let numbered = async |(at, member): (usize, &M)| (at, ask(member, name, purpose).await);
         let mut asking: FuturesUnordered<_> = self.all.iter().enumerate().map(numbered).collect();
         let mut answers: Vec<Option<Answer<M>>> = self.all.iter().map(|_| None).collect();
         let mut end = None;
@@ -116,8 +116,8 @@ impl<M: Member> Members<M> {
     }
 }
 
-async fn ask<M: Member>(member: &M, name: &str) -> Answer<M> {
-    let session = member.open(name).await?;
+async fn ask<M: Member>(member: &M, name: &str, purpose: Purpose) -> Answer<M> {
+    let session = member.open(name, purpose).await?;
     match session.about().role {
         Role::Primary | Role::Reluctant => Ok(session),
         Role::Replica(sign) => Err(Trouble::Away(format!(

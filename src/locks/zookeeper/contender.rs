@@ -15,7 +15,8 @@ use super::{Ensemble, folder};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
 use crate::clients::warnings::warn;
-use crate::locks::{Trouble, owner};
+use crate::locks::Trouble;
+use crate::locks::holder::owner;
 
 pub(super) struct Contender {
     sessions: Sessions,

@@ -11,6 +11,7 @@ use super::queue::{Kind, MARKERS, Queue, Turn};
 use super::session::Session;
 use crate::base::Moment;
 use crate::clients::warnings::warn;
+use crate::locks::holder::{Holder, Start};
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::PATIENCE;
 use crate::locks::{ASK_AGAIN, LockClient, LockState, Number, Taken, Trouble};
@@ -136,6 +137,30 @@ impl LockClient for ZookeeperLock {
             LockState::Held(number) => Some(number),
             LockState::Free(_) | LockState::Unclear => None,
         })
+    }
+
+    async fn describe_holder(&mut self) -> Result<Option<Holder>, Trouble> {
+        let session = self.contender.session().await?;
+        let queue = self.queue(&session).await?;
+        let token = match queue.state() {
+            LockState::Free(_) => return Ok(None),
+            LockState::Held(number) => Some(number),
+            LockState::Unclear => None,
+        };
+        let node = match queue.other_in_front() {
+            Some(other) => other.path.clone(),
+            None => format!("{}/{}", self.contender.path, queue.line[0]),
+        };
+        // The node may be private, or gone by now.
+        let read = session
+            .ask(&node, async |link| link.client.get_data(&node).await)
+            .await;
+        let (note, stat) = read.ok().unzip();
+        Ok(Some(Holder {
+            start: stat.map(|stat| Start::Asked(stat.ctime.unsigned_abs())),
+            label: Some(format!("the node {node}")),
+            ..Holder::of_note(token, &note.unwrap_or_default(), Start::Asked)
+        }))
     }
 }
 

@@ -44,6 +44,7 @@ pub(super) const SERVICE: Service = Service {
     example: "zookeeper://HOST:PORT/PATH",
     password: "ZOOKEEPER_AUTH, as name:password",
     open: |url, ttl, _| Ok(Box::new(ZookeeperLock::new(Ensemble::of(url)?, &url.name, ttl))),
+    open_lease: None,
     observe: |url| Ok(Box::new(ZookeeperObserver::new(Ensemble::of(url)?))),
     format: TokenFormat::Integer,
     follow: Some(|url, identity| {

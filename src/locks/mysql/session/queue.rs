@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::Session;
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::within;
-use crate::locks::sql::{self, TRY_MAX};
+use crate::locks::sql::{self, NO_POOLER, TRY_MAX};
 use crate::locks::{ASK_AGAIN, Trouble};
 
 /// What the server shows at the end of a statement.
@@ -73,7 +73,7 @@ impl Session {
 
     async fn take_free(&mut self, progress: &Progress) -> Result<Look, Trouble> {
         sql::note_write(progress);
-        if self.write(REHEARSE).await? {
+        if self.write(REHEARSE).await?.is_some() {
             return self.look("GET_LOCK({name}, 0)").await;
         }
         sql::wait_for_table(progress).await;
@@ -111,13 +111,13 @@ impl Session {
         Ok(())
     }
 
-    /// Whether that connection still writes its number. A commit that waits for a replica keeps the lock even after
+    /// Whether that connection still writes its number, or the record of its run. A commit that waits for a replica keeps the lock even after
     /// its client has gone. Without the right PROCESS, an account sees only its own connections.
     async fn is_counting(&mut self, connection: u64) -> Result<bool, Trouble> {
         let statement = format!("{COUNTING} AND id = {connection}");
         match self.link.query(statement).await {
             Err(Error::Server(_forbidden)) => Ok(false),
-            rows => Ok(!rows?.is_empty()),
+            rows => Ok(!rows?.0.is_empty()),
         }
     }
 
@@ -129,7 +129,7 @@ impl Session {
                 is_granted: got == 1,
                 owner,
             }),
-            (Some(_), ..) => Err(Trouble::Refused(SHARED.into())),
+            (Some(_), ..) => Err(Trouble::Refused(format!("{SHARED}; {NO_POOLER}"))),
             (None, ..) => Err(Trouble::Away("the server gave up waiting for the lock".into())),
         }
     }
@@ -142,7 +142,7 @@ impl Session {
 
 /// The name of a lock has at most 64 characters.
 fn name_of(place: u32) -> String {
-    format!("CONCAT('fencegate:{place}:', LEFT(SHA2({{row}}, 256), 40))")
+    format!("CONCAT('fencegate:{place}:', LEFT(SHA2({{key}}, 256), 40))")
 }
 
 /// Further waiters contend for the last place, in no order.
@@ -153,8 +153,7 @@ const LOOK: &str =
     "SELECT IF(IS_USED_LOCK({name}) <=> CONNECTION_ID(), 2, {request}), IS_USED_LOCK({name}), {is_writable}";
 const NOTHING: &str = "0";
 /// It needs the table and the row, and changes nothing.
-const REHEARSE: &str = "UPDATE fencegate_locks SET epoch = epoch WHERE name = {row}";
-const COUNTING: &str =
-    "SELECT 1 FROM information_schema.processlist WHERE info LIKE 'INSERT INTO fencegate_locks %'";
-const SHARED: &str =
-    "this new connection holds the lock already: a proxy shares it with others; connect to the server itself";
+pub(super) const REHEARSE: &str = "UPDATE fencegate_locks SET epoch = epoch WHERE name = {key}";
+const COUNTING: &str = "SELECT 1 FROM information_schema.processlist WHERE (info LIKE 'INSERT INTO fencegate_locks %' \
+    OR info LIKE 'UPDATE fencegate_runs %')";
+const SHARED: &str = "this new connection holds the lock already: a proxy shares it with others";

@@ -17,9 +17,8 @@ use tokio_postgres::types::{ToSql, Type};
 
 use crate::locks::Trouble;
 use crate::locks::obstacle::{Obstacle, Progress};
-use crate::locks::postgres::errors::NO_POOLER;
 use crate::locks::servers::within;
-use crate::locks::sql::TRY_MAX;
+use crate::locks::sql::{NO_POOLER, TRY_MAX};
 
 /// False if the lock is busy and `wait` is false.
 pub(super) async fn take(

@@ -1,0 +1,25 @@
+//! Tells at once when the task that carries a connection has ended, without a request to the server.
+
+use tokio::sync::watch;
+
+pub(crate) struct ConnectionEnd(watch::Receiver<()>);
+
+impl ConnectionEnd {
+    /// The end comes when the returned future has ended, or is dropped.
+    pub(super) fn of<F: Future>(carrying: F) -> (ConnectionEnd, impl Future<Output = F::Output>) {
+        let (alive, end) = watch::channel(());
+        let carrying = async move {
+            let _alive = alive;
+            carrying.await
+        };
+        (ConnectionEnd(end), carrying)
+    }
+
+    pub(crate) fn has_come(&self) -> bool {
+        self.0.has_changed().is_err()
+    }
+
+    pub(crate) async fn wait(&self) {
+        let _nothing_is_ever_sent = self.0.clone().changed().await;
+    }
+}

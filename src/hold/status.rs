@@ -1,0 +1,67 @@
+//! The part of `hold` for `fencegate status`: what the services say about a job's locks. And a holder, as text.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::timeout;
+
+use super::choice::{self, Chosen};
+use super::last_line::may_be_secret;
+use super::printable::printable;
+use super::{Options, Stop, say};
+use crate::base::time::rfc3339;
+use crate::locks::{Holder, Start, Status, Trouble};
+
+/// One lock of the job.
+pub(crate) struct Report {
+    /// `None` if it may be a part of a password.
+    pub(crate) name: Option<String>,
+    pub(crate) status: Result<Status, Stop>,
+}
+
+/// Fails if the options are wrong.
+pub(crate) async fn read_status(options: &Options) -> Result<Vec<Report>, Stop> {
+    say::begin_quietly(&options.locks);
+    if options.identity.is_some() || options.parties.is_some() {
+        return Err(Stop::failed(
+            "status shows locks, and neither a barrier nor an election; name one with --lock",
+        ));
+    }
+    let (mut locks, _only_for_holders) = choice::open(options)?;
+    if locks.iter().any(Chosen::is_command) {
+        return Err(Stop::failed(
+            "an exec: command tells only whether this machine leads; ask its cluster who does",
+        ));
+    }
+    let reports = locks.iter_mut().map(async |chosen| {
+        let status = timeout(READ_MAX, Status::read(&mut *chosen.lock)).await;
+        let status =
+            status.unwrap_or_else(|_late| Err(Trouble::Away(format!("no answer within {READ_MAX:?}"))));
+        Report {
+            name: chosen
+                .wanted
+                .name_for_people(options)
+                .filter(|name| !may_be_secret(name)),
+            status: status
+                .map_err(|trouble| Stop::failed(format!("{} can't be read: {trouble}", chosen.shown))),
+        }
+    });
+    Ok(join_all(reports).await)
+}
+
+/// What is known of a holder, without its token. `None` if that is nothing.
+pub(crate) fn holder_text(holder: &Holder) -> Option<String> {
+    let process = holder.process.as_ref().map(ToString::to_string);
+    let who = process
+        .or_else(|| holder.label.clone())
+        .map(|who| printable(&who));
+    let start = holder.start.map(|start| match start {
+        Start::Took(ms) => format!("since {}", rfc3339(ms)),
+        Start::Asked(ms) => format!("asked for it at {}", rfc3339(ms)),
+    });
+    let doubt = holder.seems_abandoned.then(|| "seems to have failed".to_owned());
+    let parts: Vec<String> = [who, start, doubt].into_iter().flatten().collect();
+    (!parts.is_empty()).then(|| parts.join(", "))
+}
+
+const READ_MAX: Duration = Duration::from_secs(20);

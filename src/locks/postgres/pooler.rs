@@ -1,0 +1,46 @@
+//! Finds a pooler that shares the server's sessions between clients. It must be found before a lock is taken: the lock
+//! would stay in a session that this client may never reach again.
+
+use std::time::Duration;
+
+use tokio::time::timeout;
+use tokio_postgres::{Client, Error};
+
+use super::server::Server;
+
+/// Asks which session answers, in turns over this connection and a second one. A pooler that prefers its last session
+/// gives both the same one. Any other order changes the session of a connection.
+pub(super) async fn shares_sessions(
+    own: &Client,
+    server: &Server,
+    patience: Duration,
+) -> Result<bool, Error> {
+    // A user may have the right to only one connection, and a pool only one session.
+    let mut second = server.log_in().await.ok();
+    let session = session_of(own).await?;
+    let mut of_second = None;
+    for _ in 0..ROUNDS {
+        if let Some(connection) = &second {
+            match timeout(patience, session_of(&connection.client)).await {
+                Ok(Ok(other)) if other == session || *of_second.get_or_insert(other.clone()) != other => {
+                    return Ok(true);
+                }
+                Ok(Ok(_its_own)) => {}
+                Ok(Err(_)) | Err(_) => second = None,
+            }
+        }
+        // Twice, because a pool of two sessions that takes turns would fit the turns of two connections.
+        if session_of(own).await? != session || session_of(own).await? != session {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+async fn session_of(client: &Client) -> Result<String, Error> {
+    Ok(client.query_typed_one(SESSION, &[]).await?.get(0))
+}
+
+/// Other clients of a busy pool can get between two requests.
+const ROUNDS: usize = 3;
+const SESSION: &str = "SELECT concat(pg_backend_pid(), ' ', extract(epoch FROM pg_postmaster_start_time()))";

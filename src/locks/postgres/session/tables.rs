@@ -1,0 +1,188 @@
+//! Finds and makes the table `fencegate_locks`, and runs the shared statements in its schema. Nothing here changes a
+//! setting of the session, which a pooler would pass on to other clients.
+
+use tokio_postgres::error::SqlState;
+use tokio_postgres::{Error, SimpleQueryMessage};
+
+use super::Session;
+use crate::clients::postgres::text_of;
+use crate::locks::Trouble;
+use crate::locks::postgres::errors::GRANT;
+use crate::locks::sql::Session as _;
+use crate::locks::sql::statements::{Access, Answer, StatementError, hex};
+
+impl Session {
+    /// The schema comes last, because its name may have any text.
+    pub(super) fn with_words(&self, statement: &str, lock: &str) -> String {
+        let key = match lock.parse::<i64>() {
+            Ok(key) => format!("'{key}'::bigint"),
+            Err(_) => format!("hashtextextended({}, 0)", literal(lock)),
+        };
+        let filled = WORDS.iter().fold(statement.to_owned(), |text, (word, meaning)| {
+            text.replace(word, meaning)
+        });
+        let prefix = self.schema.as_ref().map(|schema| format!("{schema}."));
+        filled
+            .replace("{key}", &key)
+            .replace("{schema}", &prefix.unwrap_or_default())
+    }
+
+    /// One message is one transaction. So a client that is paused keeps no row locked.
+    pub(super) async fn transact(&self, statement: &str, access: Access) -> Result<Answer, Error> {
+        let commit = match access {
+            Access::Read => None,
+            Access::Write => Some("on"),
+            Access::LocalWrite => Some("local"),
+        };
+        let settings = commit.map(|commit| format!("{SETTINGS}; SET LOCAL synchronous_commit = {commit}; "));
+        let text = settings.unwrap_or_default() + statement;
+        let mut answer = Answer::default();
+        for message in self.client().simple_query(&text).await? {
+            match message {
+                SimpleQueryMessage::Row(row) => {
+                    let values = (0..row.len()).map(|at| row.get(at).map(str::to_owned));
+                    answer.rows.push(values.collect());
+                }
+                SimpleQueryMessage::CommandComplete(changed) => answer.changed = changed,
+                _ => {}
+            }
+        }
+        Ok(answer)
+    }
+
+    /// The table belongs in the role's own search path, where holders with any URL find it. The application's
+    /// schema is only for a role that may not make it there.
+    pub(super) async fn provide_table(&mut self) -> Result<(), Trouble> {
+        if self.host.schema.is_some() && self.find_table().await? {
+            return Ok(());
+        }
+        self.make_table("").await?;
+        if self.find_table().await? {
+            return Ok(());
+        }
+        if let Some(schema) = &self.host.schema {
+            self.make_table(&format!("\"{}\".", schema.replace('"', "\"\"")))
+                .await?;
+            if self.find_table().await? {
+                return Ok(());
+            }
+        }
+        Err(Trouble::Refused(format!(
+            "the user may not make the table that counts the locks' holders; as an administrator, run: \
+            CREATE TABLE IF NOT EXISTS {TABLE}; {GRANT}"
+        )))
+    }
+
+    /// Leases in two schemas would not exclude each other. So this also counts tables that the user can't read.
+    pub(super) async fn choose_only_table(&mut self) -> Result<(), Trouble> {
+        let mut schemas = self.all_schemas().await?;
+        if schemas.is_empty() {
+            self.provide_table().await?;
+            schemas = self.all_schemas().await?;
+        }
+        if schemas.len() > 1 {
+            return Err(Trouble::Refused(format!(
+                "the schemas {} each have a table fencegate_locks, so two jobs could each get a lease; keep one of \
+                 these tables, or give the lease a database of its own",
+                schemas.join(" and ")
+            )));
+        }
+        self.schema = schemas.pop();
+        Ok(())
+    }
+
+    /// Looks for the table in the search path, and then in all schemas.
+    pub(super) async fn find_table(&mut self) -> Result<bool, Error> {
+        let found = self.client().query_typed_opt(FIND, &[]).await?;
+        self.schema = found.map(|row| row.get(0));
+        Ok(self.schema.is_some())
+    }
+
+    /// The tables of the shared statements are beside `fencegate_locks`.
+    pub(super) async fn run_beside_table(
+        &mut self,
+        statement: &str,
+        access: Access,
+    ) -> Result<Answer, StatementError> {
+        let names_table = ["{locks}", "{leases}", "{runs}"]
+            .iter()
+            .any(|word| statement.contains(word));
+        if names_table && self.schema.is_none() && !self.find_table().await? {
+            return Err(StatementError::MissingTable);
+        }
+        Ok(self
+            .transact(&self.with_words(statement, self.lock()), access)
+            .await?)
+    }
+
+    async fn all_schemas(&self) -> Result<Vec<String>, Error> {
+        let rows = self.client().query_typed(ALL_SCHEMAS, &[]).await?;
+        Ok(rows.iter().map(|row| row.get(0)).collect())
+    }
+
+    /// It is no error if the user may not do that.
+    async fn make_table(&self, prefix: &str) -> Result<(), Error> {
+        let statement = format!("CREATE TABLE IF NOT EXISTS {prefix}{TABLE}");
+        match self.transact(&statement, Access::Write).await {
+            Err(error) if !error.code().is_some_and(|code| NOT_MADE.contains(code)) => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+impl From<Error> for StatementError {
+    fn from(error: Error) -> StatementError {
+        match error.code() {
+            Some(&SqlState::UNDEFINED_TABLE) => StatementError::MissingTable,
+            Some(&SqlState::LOCK_NOT_AVAILABLE) => StatementError::Blocked,
+            Some(&SqlState::INSUFFICIENT_PRIVILEGE) if !text_of(&error).contains("fencegate_locks") => {
+                StatementError::Denied(format!("PostgreSQL refuses: {}", text_of(&error)))
+            }
+            _ => StatementError::Other(error.into()),
+        }
+    }
+}
+
+pub(super) fn literal(text: &str) -> String {
+    format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex(text))
+}
+
+const WORDS: [(&str, &str); 11] = [
+    ("{locks}", "{schema}fencegate_locks"),
+    ("{leases}", "{schema}fencegate_leases"),
+    ("{runs}", "{schema}fencegate_runs"),
+    ("{key_column}", "lock"),
+    ("{key_type}", "bigint"),
+    ("{session_column}", "pid"),
+    (
+        "{now}",
+        "(extract(epoch FROM statement_timestamp()) * 1000000)::bigint",
+    ),
+    ("{occupant}", OCCUPANT),
+    ("{is_writable}", "TRUE"),
+    ("{unless_there}", "ON CONFLICT DO NOTHING"),
+    ("{engine}", ""),
+];
+const OCCUPANT: &str =
+    "(SELECT min(pid) FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1
+    AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+    AND (classid::bigint << 32 | objid::bigint) = {key})";
+/// These replace the settings of the server, the database and the role.
+const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL lock_timeout = '1s'; \
+    SET LOCAL statement_timeout = 0";
+
+const TABLE: &str = "fencegate_locks (lock bigint PRIMARY KEY, epoch bigint NOT NULL, pid integer NOT NULL)";
+/// Another holder has made the table at the same moment, or the user may not make it there.
+const NOT_MADE: [SqlState; 5] = [
+    SqlState::UNIQUE_VIOLATION,
+    SqlState::DUPLICATE_TABLE,
+    SqlState::DUPLICATE_OBJECT,
+    SqlState::INSUFFICIENT_PRIVILEGE,
+    SqlState::INVALID_SCHEMA_NAME,
+];
+const FIND: &str = "SELECT relnamespace::regnamespace::text FROM pg_class
+    WHERE relname = 'fencegate_locks' AND relkind = 'r' AND relpersistence <> 't' AND (pg_table_is_visible(oid)
+        OR has_schema_privilege(relnamespace, 'USAGE') AND has_table_privilege(oid, 'SELECT'))
+    ORDER BY NOT pg_table_is_visible(oid), oid LIMIT 1";
+const ALL_SCHEMAS: &str = "SELECT relnamespace::regnamespace::text FROM pg_class
+    WHERE relname = 'fencegate_locks' AND relkind = 'r' AND relpersistence <> 't' ORDER BY 1";

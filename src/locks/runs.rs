@@ -1,0 +1,141 @@
+//! The record of a lock's runs: one JSON text beside the lock. Each holder reads it once, and writes it at the start
+//! and at the end of its run. The service keeps the text with the highest token, so a late write changes nothing.
+//!
+//! All its times are on the server's clock. It has nothing of the job's command.
+
+use serde::{Deserialize, Serialize};
+
+use super::holder::Process;
+use super::{Contender, Number, Trouble};
+use crate::base::Moment;
+use crate::base::clock::boot_now;
+
+/// The stored record. A later version may add members.
+#[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Runs {
+    /// It may still go on.
+    pub(super) latest: Option<Run>,
+    pub(super) previous: Option<Run>,
+    pub(super) success: Option<Run>,
+}
+
+/// One run of a job.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct Run {
+    pub(crate) token: u64,
+    pub(crate) process: Process,
+    pub(crate) started_ms: u64,
+    /// `None` while it goes on, and for ever if `hold` was killed or could not reach the service.
+    pub(crate) end: Option<RunEnd>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct RunEnd {
+    pub(crate) ended_ms: u64,
+    /// That of `hold`.
+    pub(crate) exit_code: u8,
+}
+
+/// The record as a service has it.
+pub(crate) struct StoredRuns {
+    pub(super) text: Option<String>,
+    /// The server's clock.
+    pub(super) now_ms: u64,
+}
+
+/// Why the record can't be read or written.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub(crate) enum RunsError {
+    #[error("only PostgreSQL, MySQL and Redis keep a record of the runs")]
+    NotKept,
+    /// The text has the cure.
+    #[error("{0}")]
+    Denied(String),
+    #[error(transparent)]
+    Trouble(#[from] Trouble),
+}
+
+/// Records the run of this process.
+pub(crate) struct Recorder {
+    token: u64,
+    began: Moment,
+    /// The record as it was found, and the start of the run on the server's clock.
+    found: Option<(Runs, u64)>,
+}
+
+impl StoredRuns {
+    /// A text that no `hold` has written counts as none, and the next run replaces it.
+    pub(super) fn runs(&self) -> Runs {
+        let text = self.text.as_deref().unwrap_or_default();
+        serde_json::from_str(text).unwrap_or_default()
+    }
+}
+
+impl Runs {
+    fn add(&mut self, run: Run) {
+        if run.end.is_some_and(|end| end.exit_code == 0) {
+            self.success = Some(run.clone());
+        }
+        let token = run.token;
+        if let Some(earlier) = self.latest.replace(run).filter(|earlier| earlier.token != token) {
+            self.previous = Some(earlier);
+        }
+    }
+}
+
+impl Recorder {
+    /// For a run that begins now. `None` for a pair, whose service keeps no record.
+    pub(crate) fn new(token: Number) -> Option<Recorder> {
+        Some(Recorder {
+            token: token.as_integer()?,
+            began: boot_now(),
+            found: None,
+        })
+    }
+
+    /// Records the start, or with an exit code the end. The end needs no recorded start. The call may be dropped.
+    pub(crate) async fn record(
+        &mut self,
+        lock: &mut dyn Contender,
+        exit_code: Option<u8>,
+    ) -> Result<(), RunsError> {
+        let elapsed_ms = || u64::try_from(boot_now().since(self.began).as_millis()).unwrap_or(0);
+        let (runs, started_ms) = match &mut self.found {
+            Some(found) => found,
+            unread => {
+                let stored = lock.load_runs().await?;
+                unread.insert((stored.runs(), stored.now_ms.saturating_sub(elapsed_ms())))
+            }
+        };
+        runs.add(Run {
+            token: self.token,
+            process: Process::own(),
+            started_ms: *started_ms,
+            end: exit_code.map(|exit_code| RunEnd {
+                ended_ms: *started_ms + elapsed_ms(),
+                exit_code,
+            }),
+        });
+        let text = serde_json::to_string(runs).expect("the record has only texts and numbers");
+        lock.save_runs(self.token, &text).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StoredRuns;
+
+    #[test]
+    fn the_first_format_is_read_also_with_further_members() {
+        let text = r#"{"latest":{"token":9,"process":{"host":"b","pid":2},"started_ms":30,"end":null,"new":1},
+            "previous":null,"success":{"token":7,"process":{"host":"a","pid":1},"started_ms":10,
+            "end":{"ended_ms":20,"exit_code":0}}}"#;
+        let stored = StoredRuns {
+            text: Some(text.into()),
+            now_ms: 0,
+        };
+        let runs = stored.runs();
+        assert_eq!(runs.latest.map(|run| (run.token, run.end)), Some((9, None)));
+        assert_eq!(runs.success.and_then(|run| run.end).unwrap().ended_ms, 20);
+    }
+}

@@ -1,0 +1,180 @@
+//! The statements on a lease's row in the table `fencegate_leases`.
+//!
+//! A client takes a lease in two steps. It *claims* the row if that has expired, which excludes other leases. Then it
+//! counts its token in `fencegate_locks`, if the last token there is still the one that it has seen without a holder.
+//! That excludes session locks, which count in the same row. A lease is held while its row has not expired and has the
+//! last token.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::statements::{Access, StatementError, Table, update_or_insert};
+use super::{Session, TRY_MAX};
+use crate::clients::warnings::warn;
+use crate::locks::observer::LockState;
+use crate::locks::obstacle::{Obstacle, Progress};
+use crate::locks::servers::within;
+use crate::locks::{ASK_AGAIN, Number, Trouble, random_id};
+
+/// What the table `fencegate_locks` says about a lock.
+#[derive(Clone, Copy)]
+pub(in crate::locks) enum Counter {
+    Known(LockState),
+    /// A lease has got this last token, so only the lease's row tells whether it is held.
+    OfLease(u64),
+}
+
+/// One client's part in a lease.
+pub(super) struct LeaseRow<'a> {
+    /// Hex digits that no other client has.
+    pub(super) holder: &'a str,
+    pub(super) ttl: Duration,
+}
+
+impl LeaseRow<'_> {
+    /// False if another client's lease or claim has not expired. A client whose answer was lost can claim again.
+    pub(super) async fn claim(&self, session: &mut impl Session, token: u64) -> Result<bool, StatementError> {
+        let (holder, expires) = (self.holder, self.expires());
+        let statements = [
+            format!(
+                "UPDATE {{leases}} SET token = {token}, holder = '{holder}', expires = {expires} \
+                 WHERE {{key_column}} = {{key}} AND (expires <= {{now}} OR holder = '{holder}') AND {{is_writable}}"
+            ),
+            format!(
+                "INSERT INTO {{leases}} VALUES ({{key}}, {token}, '{holder}', {expires}) {{unless_there}}"
+            ),
+        ];
+        LEASES.write(session, &statements, Access::Write).await
+    }
+
+    /// False if the lease is not held. An expired one stays expired, because a gate may have shut its token out.
+    pub(super) async fn renew(&self, session: &mut impl Session) -> Result<bool, StatementError> {
+        let statement = format!(
+            "UPDATE {{leases}} SET expires = {} WHERE {{key_column}} = {{key}} AND holder = '{}' AND expires > {{now}} \
+             AND token = (SELECT epoch FROM {{locks}} WHERE {{key_column}} = {{key}}) AND {{is_writable}}",
+            self.expires(),
+            self.holder
+        );
+        match session.run(&statement, Access::Write).await {
+            Err(StatementError::MissingTable) => Ok(false),
+            answer => Ok(answer?.changed > 0),
+        }
+    }
+
+    pub(super) async fn release(&self, session: &mut impl Session) -> Result<(), StatementError> {
+        let statement = format!(
+            "UPDATE {{leases}} SET expires = 0 WHERE {{key_column}} = {{key}} AND holder = '{}' AND {{is_writable}}",
+            self.holder
+        );
+        match session.run(&statement, Access::Write).await {
+            Ok(_) | Err(StatementError::MissingTable) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn expires(&self) -> String {
+        format!("{{now}} + {}", self.ttl.as_nanos().div_ceil(1000))
+    }
+}
+
+/// Makes `token` the last one. False if another holder was counted after `last`.
+pub(super) async fn count(session: &mut impl Session, last: u64, token: u64) -> Result<bool, StatementError> {
+    let statements = [
+        format!(
+            "UPDATE {{locks}} SET epoch = {token}, {{session_column}} = 0 WHERE {{key_column}} = {{key}} AND epoch = {last}"
+        ),
+        format!("INSERT INTO {{locks}} VALUES ({{key}}, {token}, 0) {{unless_there}}"),
+    ];
+    update_or_insert(session, &statements, Access::Write).await
+}
+
+/// For a session lock that follows a lease: waits for its end, and returns its token. `None` if it is held, and `wait`
+/// is false.
+pub(in crate::locks) async fn after_lease(
+    session: &mut impl Session,
+    wait: bool,
+    progress: &Progress,
+) -> Result<Option<u64>, Trouble> {
+    loop {
+        match within(TRY_MAX, token_of_ended(session)).await? {
+            None if wait => progress.note(Obstacle::Holder),
+            ended => return Ok(ended),
+        }
+        sleep(ASK_AGAIN / 2).await;
+    }
+}
+
+async fn token_of_ended(session: &mut impl Session) -> Result<Option<u64>, Trouble> {
+    let answer = session.run(LAST_TOKEN, Access::Read).await?;
+    let last = answer.value(0).unwrap_or_default();
+    let lock = session.lock().to_owned();
+    if !are_held(session, &[(&lock, last)]).await?.is_empty() {
+        return Ok(None);
+    }
+    // A read misses a renewal whose commit is on its way. A write waits for it.
+    let at_once = LeaseRow {
+        holder: &random_id(),
+        ttl: Duration::ZERO,
+    };
+    Ok(at_once.claim(session, last).await?.then_some(last))
+}
+
+/// The state of each lock. The table of the leases is read only for locks that need it.
+pub(super) async fn states(session: &mut impl Session, locks: &[String]) -> Result<Vec<LockState>, Trouble> {
+    let counters = session.read(locks).await?;
+    let mut states = Vec::new();
+    let mut leases = Vec::new();
+    for (at, (lock, counter)) in locks.iter().zip(counters).enumerate() {
+        states.push(match counter {
+            Counter::Known(state) => state,
+            Counter::OfLease(token) => {
+                leases.push((at, (&**lock, token)));
+                LockState::Unclear
+            }
+        });
+    }
+    for batch in leases.chunks(BATCH_MAX) {
+        let asked: Vec<_> = batch.iter().map(|(_, lease)| *lease).collect();
+        let held = match are_held(session, &asked).await {
+            // The session locks of this service must not suffer from that.
+            Err(StatementError::Denied(why)) => {
+                warn(&format!("a lock is a lease, whose holder is unknown: {why}"));
+                break;
+            }
+            held => held?,
+        };
+        for (place, (at, (_, token))) in batch.iter().enumerate() {
+            states[*at] = LockState::of(Some(Number::of(*token)), held.contains(&place));
+        }
+    }
+    Ok(states)
+}
+
+/// The places in the list of the leases that are held with these tokens.
+async fn are_held(session: &mut impl Session, leases: &[(&str, u64)]) -> Result<Vec<usize>, StatementError> {
+    let select = |(at, (lock, token)): (usize, &(&str, u64))| {
+        let key = session.fill("{key}", lock);
+        format!(
+            "SELECT {at} FROM {{leases}} WHERE {{key_column}} = {key} AND token = {token} AND expires > {{now}}"
+        )
+    };
+    let selects: Vec<String> = leases.iter().enumerate().map(select).collect();
+    match session.run(&selects.join(" UNION ALL "), Access::Read).await {
+        Ok(answer) => {
+            let places = answer.rows.into_iter().flatten().flatten();
+            Ok(places.filter_map(|place| place.parse().ok()).collect())
+        }
+        Err(StatementError::MissingTable) => Ok(Vec::new()),
+        Err(error) => Err(LEASES.with_cure(error, session)),
+    }
+}
+
+const LEASES: Table = Table {
+    name: "fencegate_leases",
+    create: "CREATE TABLE IF NOT EXISTS {leases} ({key_column} {key_type} PRIMARY KEY, token BIGINT NOT NULL, \
+        holder VARCHAR(32) NOT NULL, expires BIGINT NOT NULL){engine}",
+};
+const LAST_TOKEN: &str = "SELECT epoch FROM {locks} WHERE {key_column} = {key}";
+/// How many leases one statement reads.
+const BATCH_MAX: usize = 200;

@@ -1,0 +1,144 @@
+//! Statements that are written once for both databases. Each is one transaction, and needs nothing of its session, so
+//! it also works behind a pooler. A [`Session`] fills in these words:
+//!
+//! | word | meaning |
+//! | --- | --- |
+//! | `{locks}`, `{leases}`, `{runs}` | the tables |
+//! | `{key_column}`, `{key_type}`, `{key}` | the column that names the lock, its type, and this lock's value |
+//! | `{session_column}` | the column of `{locks}` with the session that has got the last token. It is 0 for a lease |
+//! | `{now}` | the start of the statement on the server's clock, in microseconds |
+//! | `{occupant}` | the number of the session that has the session lock, or null |
+//! | `{is_writable}` | false on a replica whose read-only mode doesn't stop this account |
+//! | `{unless_there}` | ends an `INSERT` that does nothing if the row exists |
+//! | `{engine}` | ends a `CREATE TABLE` |
+
+use std::str::FromStr;
+
+use super::Session;
+use crate::locks::obstacle::Obstacle;
+use crate::locks::{RunsError, Trouble};
+
+/// What a statement needs of its transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::locks) enum Access {
+    Read,
+    /// The commit waits for the synchronous replicas.
+    Write,
+    /// A failover may lose this write. It should not block a session that has a lock.
+    LocalWrite,
+}
+
+/// What a statement has given.
+#[derive(Default)]
+pub(in crate::locks) struct Answer {
+    pub(in crate::locks) rows: Vec<Vec<Option<String>>>,
+    /// How many rows it has changed.
+    pub(in crate::locks) changed: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(in crate::locks) enum StatementError {
+    #[error("a table of the lock is missing")]
+    MissingTable,
+    #[error("{0}")]
+    Denied(String),
+    /// The statement has waited in vain for a table or a row.
+    #[error("{}", Obstacle::TableLocked)]
+    Blocked,
+    #[error(transparent)]
+    Other(#[from] Trouble),
+}
+
+/// A table with one row for each lock, which its first writer creates.
+pub(super) struct Table {
+    pub(super) name: &'static str,
+    pub(super) create: &'static str,
+}
+
+impl Answer {
+    /// A value of the first row. `None` if it is null, or if there is no row.
+    pub(super) fn value<T: FromStr>(&self, column: usize) -> Option<T> {
+        self.rows.first()?.get(column)?.as_ref()?.parse().ok()
+    }
+}
+
+impl Table {
+    /// Like [`update_or_insert`], and creates the table if it is missing.
+    pub(super) async fn write(
+        &self,
+        session: &mut impl Session,
+        statements: &[String; 2],
+        access: Access,
+    ) -> Result<bool, StatementError> {
+        let mut written = update_or_insert(session, statements, access).await;
+        if let Err(StatementError::MissingTable) = written {
+            // It also fails if another process creates the table at the same moment.
+            let created = session.run(self.create, access).await;
+            written = update_or_insert(session, statements, access).await;
+            if let (Err(StatementError::MissingTable), Err(error)) = (&written, created) {
+                written = Err(error);
+            }
+        }
+        written.map_err(|error| self.with_cure(error, session))
+    }
+
+    pub(super) fn with_cure(&self, error: StatementError, session: &impl Session) -> StatementError {
+        match error {
+            StatementError::Denied(what) => StatementError::Denied(format!(
+                "{what}; as an administrator, run: {}; then grant SELECT, INSERT and UPDATE on {} to the job's user, \
+                 and SELECT to users that only look",
+                session.fill(self.create, session.lock()),
+                self.name
+            )),
+            other => other,
+        }
+    }
+}
+
+/// Runs the `UPDATE`, and the `INSERT` if that has changed no row. False if neither has.
+pub(super) async fn update_or_insert(
+    session: &mut impl Session,
+    statements: &[String; 2],
+    access: Access,
+) -> Result<bool, StatementError> {
+    for statement in statements {
+        if session.run(statement, access).await?.changed > 0 {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+/// The server's clock, in microseconds.
+pub(super) async fn clock(session: &mut impl Session) -> Result<u64, StatementError> {
+    let answer = session.run("SELECT {now}", Access::Read).await?;
+    let now = answer.value(0);
+    Ok(now.ok_or_else(|| Trouble::Away("the server tells no time".into()))?)
+}
+
+/// In hex digits, a text needs no escapes, whatever the character set is.
+pub(in crate::locks) fn hex(text: &str) -> String {
+    text.bytes().map(|byte| format!("{byte:02X}")).collect()
+}
+
+impl From<StatementError> for Trouble {
+    fn from(error: StatementError) -> Trouble {
+        match error {
+            StatementError::Other(trouble) => trouble,
+            StatementError::Denied(text) => Trouble::Refused(text),
+            StatementError::MissingTable | StatementError::Blocked => Trouble::Away(error.to_string()),
+        }
+    }
+}
+
+impl From<StatementError> for RunsError {
+    fn from(error: StatementError) -> RunsError {
+        match error {
+            StatementError::Denied(text) => RunsError::Denied(text),
+            StatementError::Blocked => {
+                Trouble::Away("another session blocks the table fencegate_runs".into()).into()
+            }
+            other => RunsError::Trouble(other.into()),
+        }
+    }
+}

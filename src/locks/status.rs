@@ -1,0 +1,80 @@
+//! A lock's holder and its recorded runs, put together. It only reads.
+
+use std::time::Duration;
+
+use super::holder::{Holder, Start};
+use super::runs::{Run, Runs, RunsError};
+use super::{Contender, Number, Trouble};
+
+/// What a service says about one lock.
+pub(crate) struct Status {
+    /// `None` if the lock is free.
+    pub(crate) holder: Option<Holder>,
+    pub(crate) history: Result<History, RunsError>,
+}
+
+/// The runs that are over.
+pub(crate) struct History {
+    pub(crate) last_run: Option<Run>,
+    pub(crate) last_success: Option<Run>,
+    /// The server's clock.
+    now_ms: u64,
+}
+
+impl Status {
+    pub(crate) async fn read(lock: &mut dyn Contender) -> Result<Status, Trouble> {
+        let mut holder = lock.describe_holder().await?;
+        let mut stored = lock.load_runs().await;
+        // A run that began between the two answers would look like one that has never ended.
+        for _ in 0..READS_MAX {
+            let runs = stored.as_ref().map(|stored| stored.runs()).unwrap_or_default();
+            if runs
+                .latest
+                .as_ref()
+                .is_none_or(|run| run.end.is_some() || is_holder(run, holder.as_ref()))
+            {
+                break;
+            }
+            holder = lock.describe_holder().await?;
+            stored = lock.load_runs().await;
+            if stored.as_ref().is_ok_and(|stored| stored.runs() == runs) {
+                break;
+            }
+        }
+        let history = stored.map(|stored| History::of(stored.runs(), stored.now_ms, holder.as_mut()));
+        Ok(Status { holder, history })
+    }
+}
+
+impl History {
+    /// The holder gets what the record knows of it.
+    fn of(runs: Runs, now_ms: u64, holder: Option<&mut Holder>) -> History {
+        let mut last_run = runs.latest;
+        if let (Some(run), Some(holder)) = (&last_run, holder)
+            && is_holder(run, Some(holder))
+        {
+            holder.process = Some(run.process.clone());
+            holder.start = Some(Start::Took(run.started_ms));
+            if run.end.is_none() {
+                last_run = runs.previous;
+            }
+        }
+        History {
+            last_run,
+            last_success: runs.success,
+            now_ms,
+        }
+    }
+
+    /// The time since the end of the last success.
+    pub(crate) fn success_age(&self) -> Option<Duration> {
+        let end = self.last_success.as_ref()?.end?;
+        Some(Duration::from_millis(self.now_ms.saturating_sub(end.ended_ms)))
+    }
+}
+
+fn is_holder(run: &Run, holder: Option<&Holder>) -> bool {
+    holder.is_some_and(|holder| holder.token == Some(Number::of(run.token)))
+}
+
+const READS_MAX: usize = 3;
