@@ -43,13 +43,8 @@ mod tests {
     fn the_help_lists_each_public_command_once() {
         let help = super::super::command().render_help().to_string();
         for verb in super::super::command().get_subcommands() {
-            let lines = help.matches(&format!("\n  {} ", verb.get_name()));
-            assert_eq!(
-                lines.count(),
-                usize::from(!verb.is_hide_set()),
-                "{}",
-                verb.get_name()
-            );
+            let count = help.matches(&format!("\n  {} ", verb.get_name())).count();
+            assert_eq!(count, usize::from(!verb.is_hide_set()), "{}", verb.get_name());
         }
     }
 }
