@@ -36,6 +36,8 @@ fencegate serve
 fencegate hold -f /srv/nightly/nightly.yaml
 fencegate hold --strict --exact --lock etcd://locks:2379 --name nightly --via DATABASE_URL=postgres://job@gate:5433/app -- ./job
 fencegate hold --try --lock redis://locks --name backup --no-via -- ./backup
+fencegate status -f /srv/nightly/nightly.yaml --max-age 26h
+fencegate status --lock redis://locks --name backup
 fencegate init --add --name billing --jobs 10.0.0.13 http://store:9000/reports/billing
 fencegate serve -c /etc/fencegate/fencegate.yaml
 fencegate traffic

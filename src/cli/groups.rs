@@ -6,7 +6,7 @@ use clap::Command;
 
 /// Each heading with its commands. `tests/released/facts.py` knows such a heading by its first word.
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Commands to run a job", &["hold"]),
+    ("Commands to run a job", &["hold", "status"]),
     (
         "Commands to protect a store",
         &["init", "lock-down", "guard", "verify", "bypass"],

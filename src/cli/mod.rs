@@ -24,6 +24,7 @@ mod process;
 mod reload;
 mod schema;
 mod serve;
+mod status;
 mod store;
 mod text;
 mod traffic;
@@ -77,6 +78,8 @@ enum Verb {
     Health(health::Arguments),
     /// Run a command under a lock: a flock for several hosts. With a gate, its writes get the lock's token.
     Hold(hold::Arguments),
+    /// Show who has the lock of a job, and how its last runs have ended.
+    Status(status::Arguments),
     /// Print the steps that close the stores of a configuration to direct writes, or the way back.
     LockDown(lock_down::Arguments),
     /// Print the SQL of triggers that refuse a change of a row without the token of that row's lock.
@@ -144,6 +147,7 @@ fn execute(verb: Verb) -> Result<ExitCode, Failed> {
         Verb::Serve(arguments) => return serve::run(&arguments.config),
         Verb::Bypass(arguments) => return bypass::run(&arguments),
         Verb::Verify(arguments) => return verify::run(&arguments),
+        Verb::Status(arguments) => return status::run(&arguments),
         Verb::Traffic(arguments) => return traffic::run(&arguments),
         Verb::Hold(arguments) => return Ok(hold::run(&arguments)),
         #[cfg(feature = "demo")]

@@ -3,6 +3,7 @@
 use std::process::{Command, Stdio};
 
 use super::hold::{SHORT_TTL, hold, run, signal, text_of};
+use super::status::process;
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{self, Setup, start_with};
 use crate::harness::locks::{PASSWORD, Service};
@@ -67,7 +68,8 @@ fn take_over(lock: &str) -> Result<(), String> {
     assert_eq!(output.status.code(), Some(76));
     signal(&new, libc::SIGTERM);
     new.wait().unwrap();
-    let busy_names_it = after_time(&busy.1) == format!("{cause}; its token is {new_token}");
+    let busy_names_it = after_time(&busy.1).starts_with(&format!("{cause} ({}, ", process(new.id())))
+        && busy.1.ends_with(&format!("); its token is {new_token}\n"));
     match busy_names_it && after_time(&said).ends_with(&end) {
         true => Ok(()),
         false => Err(busy.1 + &said),

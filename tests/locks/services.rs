@@ -16,22 +16,37 @@ use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::programs::with_clients;
 use crate::harness::redis::Server;
 use crate::locks::hold::{LONGER_THAN_SHORT_TTL, SHORT_TTL};
+use crate::locks::status::{as_json, process};
 
 /// The arguments with which `hold` takes a lock.
 pub struct Lock {
     pub url: String,
     pub ttl: &'static str,
+    pub options: &'static [&'static str],
 }
 
 impl Lock {
     fn new(url: String) -> Lock {
-        Lock { url, ttl: SHORT_TTL }
+        Lock {
+            url,
+            ttl: SHORT_TTL,
+            options: &[],
+        }
     }
 
-    fn hold(&self, options: &[&str], script: &str) -> Command {
+    /// A lock that no busy machine loses.
+    pub fn lasting(url: String) -> Lock {
+        Lock {
+            ttl: "5m",
+            ..Lock::new(url)
+        }
+    }
+
+    pub fn hold(&self, options: &[&str], script: &str) -> Command {
         let mut command = Command::new(program());
         command
             .args(["hold", "--lock", &self.url, "--ttl", self.ttl])
+            .args(self.options)
             .args(options)
             .args(["--", "sh", "-c", with_clients(script)])
             .env("PGPASSWORD", PASSWORD)
@@ -95,6 +110,15 @@ impl Holder {
         }
     }
 
+    pub fn pid(&self) -> u32 {
+        self.hold.id()
+    }
+
+    pub fn kill(mut self) {
+        self.hold.kill().unwrap();
+        self.hold.wait().unwrap();
+    }
+
     /// Lets the job end, and returns the exit code of `hold`.
     pub fn finish(mut self) -> i32 {
         fs::write(self.folder.path().join("words.go"), "").unwrap();
@@ -124,9 +148,20 @@ pub fn assert_excludes_and_counts(lock: &Lock) {
         printed.contains(&holder.words[0]),
         "the holder's number is missing: {printed}"
     );
-    assert_eq!(lock.run(&["--wait", "2s"], "true").0, 75);
+    let named = as_json(lock)["holder"].take();
+    assert!(
+        named["pid"] == holder.pid() && named["token"] == holder.words[0],
+        "{named}"
+    );
+    assert!(
+        named["since"].is_string() || named["asked_at"].is_string(),
+        "{named}"
+    );
+    let (code, printed) = lock.run(&["--wait", "7s"], "true");
+    let names_it = |line: &str| line.contains("waiting, because") && line.contains(&process(holder.pid()));
+    assert!(code == 75 && printed.lines().any(names_it), "{printed}");
     // A lock with the short ttl is still held after this only if `hold` has renewed it.
-    std::thread::sleep(LONGER_THAN_SHORT_TTL);
+    std::thread::sleep(LONGER_THAN_SHORT_TTL - Duration::from_secs(7));
     assert_eq!(lock.run(&["--try"], "true").0, 75);
     // A waiting client gets the lock as soon as it is free, with a higher number.
     let waiting = lock
@@ -142,6 +177,7 @@ pub fn assert_excludes_and_counts(lock: &Lock) {
         (next.trim().len(), next.trim()) > (before.len(), &*before),
         "{before} {next}"
     );
+    assert!(as_json(lock)["holder"].is_null());
 }
 
 /// The lock service stops answering. The job must have ended when another client could get the lock.
@@ -300,6 +336,45 @@ fn mariadb_gives_locks() {
 }
 
 #[test]
+fn postgresql_gives_leases() {
+    assert_gives_leases(Service::postgres(), "postgres");
+}
+
+#[test]
+fn mariadb_gives_leases() {
+    assert_gives_leases(Service::mariadb(), "mysql");
+}
+
+fn assert_gives_leases(mut service: Service, scheme: &str) {
+    let lock = Lock {
+        options: &["--lease"],
+        ..Lock::new(format!(
+            "{scheme}://me@127.0.0.1:{}/app?lock=nightly",
+            service.port
+        ))
+    };
+    assert_excludes_and_counts(&lock);
+    assert_late_write_is_refused(&lock, "integer");
+    assert_survives_crash_and_silence(&lock, &mut service);
+}
+
+/// The next renewal is hours away.
+#[test]
+fn a_closed_connection_ends_a_session_lock_at_once() {
+    for (mut service, scheme) in [(Service::mariadb(), "mysql"), (Service::postgres(), "postgres")] {
+        let holder = Holder::start(&Lock {
+            ttl: "24h",
+            ..Lock::new(format!(
+                "{scheme}://me@127.0.0.1:{}/app?lock=nightly",
+                service.port
+            ))
+        });
+        service.restart();
+        holder.loses_its_lock();
+    }
+}
+
+#[test]
 fn zookeeper_gives_locks() {
     let mut service = Service::zookeeper();
     let lock = Lock::new(format!("zookeeper://127.0.0.1:{}/jobs/nightly", service.port));
@@ -325,6 +400,7 @@ fn mariadb_counts_the_holders_of_names_in_another_case_apart() {
     let locks = ["docs", "Docs"].map(|name| Lock {
         url: format!("mysql://me@127.0.0.1:{}/app?lock={name}", service.port),
         ttl: "30s",
+        options: &[],
     });
     for (lock, holder) in locks.iter().zip(locks.each_ref().map(Holder::start)) {
         let (_, printed) = lock.run(&["--try"], "true");
@@ -340,6 +416,7 @@ fn consul_gives_locks() {
     let lock = Lock {
         url: format!("consul://127.0.0.1:{}/jobs/nightly", service.port),
         ttl: "10s",
+        options: &[],
     };
     assert_excludes_and_counts(&lock);
     assert_late_write_is_refused(&lock, "pair");
@@ -477,6 +554,7 @@ fn a_new_holder_in_consul_is_noticed() {
     assert_holders_are_noticed([Lock {
         url: format!("consul://127.0.0.1:{}/nightly", consul.port),
         ttl: "10s",
+        options: &[],
     }]);
 }
 

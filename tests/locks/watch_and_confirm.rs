@@ -289,7 +289,7 @@ fn locks_that_could_not_work_are_refused_with_their_place() {
 }
 
 fn assert_guards(mut service: Service, url: &str, before_lock: &str) {
-    let guarded = Guarded::new(
+    let mut guarded = Guarded::new(
         &url.replace("HOST", &format!("127.0.0.1:{}", service.port)),
         before_lock,
     );
@@ -297,6 +297,12 @@ fn assert_guards(mut service: Service, url: &str, before_lock: &str) {
     service.restart();
     wait_until("the service", || guarded.lock.run(&[], "true").0 == 0);
     guarded.assert_hand_over();
+    if before_lock == "?lock=" {
+        for options in [&["--lease"][..], &[]] {
+            guarded.lock.options = options;
+            guarded.assert_hand_over();
+        }
+    }
 }
 
 /// A gate that watches and confirms, and the lock of its bucket `docs`.
@@ -316,6 +322,7 @@ impl Guarded {
             lock: Lock {
                 url: format!("{url}{before_lock}locks/docs"),
                 ttl: "50s",
+                options: &[],
             },
             _stub,
         }

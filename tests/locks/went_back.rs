@@ -88,6 +88,7 @@ fn assert_restore_is_cured(keys: &str, active: Option<&str>, starts_later: bool)
     let lock = Lock {
         url: format!("{url}/locks/idle"),
         ttl: "50s",
+        options: &[],
     };
     let place = format!("http://127.0.0.1:{}/idle/a", gates[0].port);
     for options in [["--via", &format!("URL={place}")], ["--claim", &place]] {
@@ -213,6 +214,7 @@ fn assert_restores_are_found(url: &str, rule: &str, backup: &mut dyn FnMut(bool)
     let lock = Lock {
         url: format!("{url}/locks/docs"),
         ttl: "50s",
+        options: &[],
     };
     let job = |gate: &Gate| {
         let via = format!("URL=http://127.0.0.1:{}/docs/a", gate.port);
@@ -285,6 +287,7 @@ fn restore_of_a_table_in_postgres_is_named_and_cured() {
     let lock = Lock {
         url: format!("{url}?lock=locks/docs"),
         ttl: "50s",
+        options: &[],
     };
     assert_eq!(lock.run(&[], "true").0, 0);
     db.sql("CREATE TABLE backup AS TABLE fencegate_locks; UPDATE fencegate_locks SET epoch = 2 * epoch");
@@ -300,6 +303,7 @@ fn loss_of_the_keys_in_redis_is_named_and_cured() {
     let lock = Lock {
         url: format!("{url}/locks/docs"),
         ttl: "50s",
+        options: &[],
     };
     assert_eq!(lock.run(&[], "true").0, 0);
     let ahead =

@@ -208,6 +208,7 @@ impl Scene {
         let with_login = |path: &str| Lock {
             url: format!("zookeeper://ann:d%C3%A9j%C3%A0%20vu@{hosts}/{path}"),
             ttl: "30s",
+            options: &[],
         };
         let holder = Holder::start(&with_login("fresh/locks/job"));
         assert_eq!(as_user("bob:b", "fresh/locks/job").0, 75);
@@ -276,6 +277,7 @@ impl Scene {
         Lock {
             url: format!("zookeeper://{}/locks/{name}", self.hosts),
             ttl: "30s",
+            options: &[],
         }
     }
 

@@ -45,6 +45,10 @@ impl Namespace {
         ));
     }
 
+    pub fn pass_packets(&self) {
+        self.nft("delete table inet test");
+    }
+
     fn nft(&self, commands: &str) {
         run(Command::new("/usr/sbin/nft").arg(commands)).is_fine();
     }

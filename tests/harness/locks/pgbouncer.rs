@@ -1,4 +1,4 @@
-//! pgbouncer in session mode, in front of a PostgreSQL.
+//! pgbouncer in front of a PostgreSQL.
 
 use std::fs;
 
@@ -8,6 +8,11 @@ use crate::harness::backends::free_port;
 impl Service {
     /// It knows the users `me` and `job`, and leads to the server at this port.
     pub fn pgbouncer_before(server: u16) -> Service {
+        Service::pgbouncer_with(server, "ignore_startup_parameters = options, fencegate.token\n")
+    }
+
+    /// The same with these lines in its settings. Without others, it has session mode.
+    pub fn pgbouncer_with(server: u16, settings: &str) -> Service {
         let (folder, port) = (folder(), free_port());
         let path = |name| folder.path().join(name).display().to_string();
         let (config, users, log) = (path("pgbouncer.ini"), path("users"), path("log"));
@@ -15,7 +20,7 @@ impl Service {
         let text = format!(
             "[databases]\n* = host=127.0.0.1 port={server}\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
              listen_port = {port}\nunix_socket_dir =\nauth_type = md5\nauth_file = {users}\nlogfile = {log}\n\
-             server_tls_sslmode = disable\nignore_startup_parameters = options, fencegate.token\n"
+             server_tls_sslmode = disable\n{settings}"
         );
         fs::write(&config, text).unwrap();
         let begin = move || {

@@ -31,6 +31,54 @@ fn mariadb_keeps_its_word_in_all_accidents() {
     assert_keeps_its_word(&mut Replicated::start(Kind::Mysql, 3), &ALL);
 }
 
+#[test]
+fn a_lease_outlasts_a_failover_of_postgres() {
+    assert_lease_outlasts_a_failover(Kind::Postgres);
+}
+
+#[test]
+#[ignore = "repeats the scene of PostgreSQL"]
+fn a_lease_outlasts_a_failover_of_mariadb() {
+    assert_lease_outlasts_a_failover(Kind::Mysql);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn leases_in_postgres_keep_their_word_in_all_accidents() {
+    assert_keeps_its_word(&mut Replicated::with_leases(Kind::Postgres), &ALL);
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn leases_in_mariadb_keep_their_word_in_all_accidents() {
+    assert_keeps_its_word(&mut Replicated::with_leases(Kind::Mysql), &ALL);
+}
+
+fn assert_lease_outlasts_a_failover(kind: Kind) {
+    let mut cluster = Replicated::start(kind, 2);
+    let url = cluster.url(&[0, 1]);
+    let hold = Hold::named(&url).lease().ttl("60s");
+    let holder = hold.start();
+    cluster.all[1].wait_for("SELECT epoch FROM fencegate_locks", &holder.number.to_string());
+    Hold::named(&cluster.url(&[1]))
+        .lease()
+        .assert_fails("is a replica");
+
+    // The replica never hears of this lease.
+    cluster.links[1].set(Mode::Hold);
+    let unknown = Hold::of(&format!("{url}?lock=other")).lease().ttl("60s").start();
+    cluster.suffer(Accident::Killed(Role::Leader));
+    let (code, said) = unknown.end();
+    assert!(
+        code == 76 && said.contains("its lease has run out"),
+        "{code} {said}"
+    );
+    hold.assert_busy(Some(holder.number));
+    let before = holder.number;
+    assert_eq!(holder.finish(), (0, String::new()));
+    assert!(hold.number() > before);
+}
+
 fn assert_follows_the_primary(kind: Kind) {
     let mut cluster = Replicated::start(kind, 2);
     let url = cluster.url(&[1, 0]);
@@ -71,6 +119,7 @@ struct Replicated {
     primary: usize,
     /// These members must follow the primary anew.
     broken: Vec<usize>,
+    uses_leases: bool,
 }
 
 impl Replicated {
@@ -85,6 +134,14 @@ impl Replicated {
             links,
             primary: 0,
             broken: Vec::new(),
+            uses_leases: false,
+        }
+    }
+
+    fn with_leases(kind: Kind) -> Replicated {
+        Replicated {
+            uses_leases: true,
+            ..Replicated::start(kind, 3)
         }
     }
 
@@ -110,8 +167,9 @@ impl Cluster for Replicated {
     }
 
     fn lock(&self, members: &[usize], name: &str) -> Option<Vec<String>> {
-        let arguments = ["--lock", &self.url(members), "--name", name].map(str::to_owned);
-        members.contains(&self.primary).then(|| arguments.into())
+        let mut arguments = Vec::from(["--lock", &self.url(members), "--name", name].map(str::to_owned));
+        arguments.extend(self.uses_leases.then(|| "--lease".into()));
+        members.contains(&self.primary).then_some(arguments)
     }
 
     fn variables(&self) -> Vec<(String, String)> {
@@ -121,7 +179,7 @@ impl Cluster for Replicated {
     }
 
     fn ttl(&self) -> Duration {
-        Duration::from_secs(6)
+        Duration::from_secs(if self.uses_leases { 20 } else { 6 })
     }
 
     fn suffer(&mut self, accident: Accident) {
@@ -154,8 +212,12 @@ impl Cluster for Replicated {
         }
     }
 
-    fn fate(&self, accident: Accident, _members: &[usize]) -> Fate {
+    fn fate(&self, accident: Accident, members: &[usize]) -> Fate {
+        // A primary that is cut off goes on renewing, and the replica never hears of it.
+        let keeps_renewals = self.uses_leases && accident != Accident::CutOff(Role::Leader);
         match is_failover(accident) {
+            true if keeps_renewals && members.len() > 1 => Fate::Survives,
+            true if keeps_renewals => Fate::MayEnd,
             true => Fate::MayOverlap("a failover of PostgreSQL or MySQL"),
             false => Fate::Survives,
         }

@@ -124,6 +124,7 @@ impl Ensemble {
         let lock = Lock {
             url: format!("{url}/locks/job"),
             ttl: "15s",
+            options: &[],
         };
         let (gate, holder) = (Guard::new(&url), Holder::start(&lock));
         let number = holder.words[0].parse().unwrap();

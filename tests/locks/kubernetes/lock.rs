@@ -33,6 +33,7 @@ fn like_every_lock(cluster: &Kubernetes) {
     assert_excludes_and_counts(&Lock {
         url: cluster.url("every"),
         ttl: "30s",
+        options: &[],
     });
     assert_observer_finds(&cluster.url(""), &cluster.url(""), &["--name", "every.other"]);
 }
@@ -42,6 +43,7 @@ fn late_write(cluster: &Kubernetes) {
         &Lock {
             url: cluster.url("late"),
             ttl: "10s",
+            options: &[],
         },
         "integer",
     );

@@ -14,8 +14,11 @@ fn a_lock_lies_in_the_database_that_the_url_names() {
     let mut client = server.client();
     assert_eq!(client.ask("DBSIZE"), ":0");
     client.ask("SELECT 2");
-    assert_eq!(client.ask("EXISTS docs {docs}:fencing-token"), ":2");
-    assert_eq!(client.ask("DBSIZE"), ":2");
+    assert_eq!(
+        client.ask("EXISTS docs {docs}:fencing-token {docs}:fencing-token:runs"),
+        ":3"
+    );
+    assert_eq!(client.ask("DBSIZE"), ":3");
     let same = url("?db=2&socket_timeout=5&clientName=app");
     assert_ends(hold(&same, "docs").arg("--try"), 75, &[&job.number.to_string()]);
     assert_ends(&mut hold(&url("/99"), "docs"), 125, &["refuses the database"]);

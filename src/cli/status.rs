@@ -1,0 +1,197 @@
+//! `fencegate status`: prints who has a job's locks, and how its last runs have ended.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::failed::{Failed, print};
+use super::job::{Job, JobVerb};
+use super::text::plain;
+use crate::base::time::rfc3339;
+use crate::config::some_duration;
+use crate::hold::{Report, holder_text, read_status};
+use crate::locks::{History, Holder, Run, RunsError, Start, Status};
+
+#[derive(clap::Args)]
+#[command(
+    override_usage = "fencegate status -f <FILE> [OPTIONS]\n       fencegate status --lock <URL> [OPTIONS]",
+    after_help = "Exit codes: 0 the lock was read, whether it is free or not; 1 it can't be read, or no run has succeeded \
+    within --max-age; 2 wrong arguments."
+)]
+pub(super) struct Arguments {
+    #[command(flatten)]
+    job: Job<Arguments>,
+    /// Exit with 1 if no run has succeeded within this time. The lock must be in PostgreSQL, MySQL or Redis.
+    #[arg(long, value_name = "DURATION", value_parser = some_duration)]
+    max_age: Option<Duration>,
+    /// Print the results as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+impl JobVerb for Arguments {
+    const NAME: &str = "status";
+
+    fn takes(key: &str) -> bool {
+        ["lock", "name", "lock_name", "lease", "env_file"].contains(&key)
+    }
+}
+
+pub(super) fn run(arguments: &Arguments) -> Result<ExitCode, Failed> {
+    let options = arguments.job.options()?;
+    let reports = super::runtime()?.block_on(read_status(&options));
+    let reports = reports.map_err(|stop| Failed::wrong(stop.to_string()))?;
+    let keeps_no_runs = |report: &Report| matches!(&report.status, Ok(status) if matches!(status.history, Err(RunsError::NotKept)));
+    if arguments.max_age.is_some() && reports.iter().all(keeps_no_runs) {
+        return Err(Failed::wrong(format!(
+            "{}; leave --max-age out",
+            RunsError::NotKept
+        )));
+    }
+    let problems: Vec<String> = reports
+        .iter()
+        .filter_map(|report| problem(report, arguments.max_age))
+        .collect();
+    let texts: Vec<String> = reports.iter().filter_map(as_text).collect();
+    if arguments.json {
+        let locks: Vec<Value> = reports.iter().map(as_json).collect();
+        print(&json!({ "ok": problems.is_empty(), "locks": locks }).to_string())?;
+    } else if !texts.is_empty() {
+        print(&texts.join("\n"))?;
+    }
+    match problems.is_empty() {
+        true => Ok(ExitCode::SUCCESS),
+        false => Err(Failed::now(problems.join("\n"))),
+    }
+}
+
+/// Why the exit code is not 0.
+fn problem(report: &Report, max_age: Option<Duration>) -> Option<String> {
+    let status = match &report.status {
+        Ok(status) => status,
+        Err(stop) => return Some(plain(&stop.to_string())),
+    };
+    let max_age = max_age?;
+    let name = name_of(report);
+    let history = match &status.history {
+        Ok(history) => history,
+        Err(RunsError::NotKept) => return None,
+        Err(error) => return Some(plain(&format!("the runs of {name} can't be read: {error}"))),
+    };
+    match history.success_age() {
+        Some(age) if age <= max_age => None,
+        Some(age) => Some(format!(
+            "the last success of {name} was {} ago, which is more than --max-age",
+            span(age)
+        )),
+        None => Some(format!("no success of {name} is recorded")),
+    }
+}
+
+fn name_of(report: &Report) -> String {
+    plain(report.name.as_deref().unwrap_or("(hidden)"))
+}
+
+/// The two largest units, as in `1d 2h`.
+fn span(time: Duration) -> String {
+    match time.as_secs() {
+        seconds @ ..60 => format!("{seconds}s"),
+        seconds @ ..3600 => format!("{}m {}s", seconds / 60, seconds % 60),
+        seconds @ ..86_400 => format!("{}h {}m", seconds / 3600, seconds / 60 % 60),
+        seconds => format!("{}d {}h", seconds / 86_400, seconds / 3600 % 24),
+    }
+}
+
+fn as_text(report: &Report) -> Option<String> {
+    let Status { holder, history } = report.status.as_ref().ok()?;
+    let mut rows = vec![
+        ("lock", name_of(report)),
+        ("holder", holder.as_ref().map_or("none".into(), holder_row)),
+    ];
+    match history {
+        Ok(history) => {
+            rows.push(("last run", run_row(history.last_run.as_ref())));
+            rows.push(("last success", run_row(history.last_success.as_ref())));
+        }
+        Err(RunsError::NotKept) => {}
+        Err(error) => rows.push(("runs", format!("unknown: {error}"))),
+    }
+    Some(
+        rows.iter()
+            .map(|(title, text)| format!("{title:<14}{}\n", plain(text)))
+            .collect(),
+    )
+}
+
+fn holder_row(holder: &Holder) -> String {
+    let who = holder_text(holder).unwrap_or_else(|| "a process that has left no name".into());
+    match holder.token {
+        Some(token) => format!("{who}, token {token}"),
+        None => format!("{who}, without a token"),
+    }
+}
+
+fn run_row(run: Option<&Run>) -> String {
+    let Some(run) = run else {
+        return "none recorded".into();
+    };
+    let start = format!("{}, from {}", run.process, rfc3339(run.started_ms));
+    match run.end {
+        Some(end) => format!(
+            "{start} to {}, exit code {}",
+            rfc3339(end.ended_ms),
+            end.exit_code
+        ),
+        None => format!("{start}, without a recorded end: hold was killed or cut off"),
+    }
+}
+
+fn as_json(report: &Report) -> Value {
+    let Status { holder, history } = match &report.status {
+        Ok(status) => status,
+        Err(stop) => return json!({ "name": report.name, "error": stop.to_string() }),
+    };
+    let runs = match history {
+        Ok(history) => history_as_json(history),
+        Err(RunsError::NotKept) => Value::Null,
+        Err(error) => json!({ "error": error.to_string() }),
+    };
+    json!({ "name": report.name, "holder": holder.as_ref().map(holder_as_json), "runs": runs })
+}
+
+fn holder_as_json(holder: &Holder) -> Value {
+    let (since, asked_at) = match holder.start {
+        Some(Start::Took(ms)) => (Some(rfc3339(ms)), None),
+        Some(Start::Asked(ms)) => (None, Some(rfc3339(ms))),
+        None => (None, None),
+    };
+    json!({
+        "host": holder.process.as_ref().map(|process| &process.host),
+        "pid": holder.process.as_ref().map(|process| process.pid),
+        "token": holder.token.map(|token| token.to_string()),
+        "since": since,
+        "asked_at": asked_at,
+        "label": holder.label,
+        "seems_abandoned": holder.seems_abandoned,
+    })
+}
+
+fn history_as_json(history: &History) -> Value {
+    json!({
+        "last_run": history.last_run.as_ref().map(run_as_json),
+        "last_success": history.last_success.as_ref().map(run_as_json),
+        "seconds_since_success": history.success_age().map(|age| age.as_secs()),
+    })
+}
+
+fn run_as_json(run: &Run) -> Value {
+    json!({
+        "host": run.process.host,
+        "pid": run.process.pid,
+        "token": run.token.to_string(),
+        "started_at": rfc3339(run.started_ms),
+        "ended_at": run.end.map(|end| rfc3339(end.ended_ms)),
+        "exit_code": run.end.map(|end| end.exit_code),
+    })
+}
