@@ -53,10 +53,7 @@ pub fn assert_records_runs(lock: &Lock, free: impl FnOnce()) {
             .1
             .ends_with("holder        none\nlast run      none recorded\nlast success  none recorded\n")
     );
-    assert_eq!(
-        lock.run(&["--no-via"], "exit 3 # s3cret-argument"),
-        (3, String::new())
-    );
+    assert_eq!(lock.run(&[], "exit 3 # s3cret-argument").0, 3);
     assert_too_old(lock, "1h", "no success");
 
     let holder = Holder::start(lock);

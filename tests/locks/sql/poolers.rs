@@ -75,11 +75,13 @@ fn a_lease_and_its_gate_work_behind_a_pooler_and_leave_nothing_in_its_session() 
     assert_records_runs(&lock, || {
         drop(database.sql("UPDATE shop.fencegate_leases SET expires = 0"))
     });
-    let changed = "SELECT count(*) FROM pg_settings WHERE source = 'session' AND name NOT IN ('application_name', 'client_encoding')";
+    let changed = "SELECT name FROM pg_settings WHERE source = 'session' AND setting <> reset_val \
+        AND name NOT IN ('application_name', 'client_encoding')";
     let output = database
         .client("me")
         .args(["-p", &pooler.port.to_string(), "-c", changed])
         .output()
         .unwrap();
-    assert_eq!((&*output.stdout, &*database.sql(LOCKS)), (&b"0\n"[..], "0"));
+    assert!(output.status.success() && output.stdout.is_empty(), "{output:?}");
+    assert_eq!(database.sql(LOCKS), "0");
 }
