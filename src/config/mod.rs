@@ -263,6 +263,12 @@ fn parse_with<S>(
     reader.file = file.into();
     reader.home = environment("HOME").map(Into::into);
     let config = tree::read(text, &mut reader.problems).and_then(|mut root| {
+        if let Some(at) = job::sign_of_job(&root) {
+            let message = "this is a job's file, which `fencegate hold -f` and `fencegate verify -f` read; \
+                           here the configuration of a gate is needed";
+            reader.problem(at, message);
+            return None;
+        }
         expand::expand(&mut root, environment, &mut reader.problems);
         read_root(&mut reader, &root, protocols)
     });

@@ -31,6 +31,9 @@ pub(super) fn explain(text: &str, at: At, info: &str) -> String {
     if let Some((_, number)) = near.find(|(line, _)| line.contains('\u{a0}')) {
         return format!("line {number} has a no-break space (U+00A0); write a plain space instead");
     }
+    if let Some(wrong) = wrong_colon(text, at.line) {
+        return wrong;
+    }
     if let Some(wrong) = wrong_indentation(text, at.line) {
         return wrong;
     }
@@ -56,6 +59,24 @@ pub(super) fn explain(text: &str, at: At, info: &str) -> String {
             .into();
     }
     format!("this is not YAML: {info}")
+}
+
+/// A key at the top whose colon lacks its space, or a tab after any key. The parser may stumble only in the next line.
+fn wrong_colon(text: &str, number: usize) -> Option<String> {
+    let is_key =
+        |word: &str| !word.is_empty() && word.chars().all(|sign| sign.is_ascii_alphabetic() || sign == '_');
+    let mut near = text.lines().zip(1..).take(number).skip(number.saturating_sub(2));
+    near.find_map(|(line, at)| {
+        let (key, value) = line.split_once(':')?;
+        let what = match value.chars().next()? {
+            '\t' if at == number && is_key(key.trim_start()) => "a tab",
+            sign if !sign.is_whitespace() && is_key(key) => "no space",
+            _ => return None,
+        };
+        Some(format!(
+            "line {at} has {what} after its key's colon; write a space there"
+        ))
+    })
 }
 
 /// What is wrong with the indentation of the line with this number. `None` if it is right.

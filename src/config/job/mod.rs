@@ -107,8 +107,12 @@ impl JobFile {
 
     /// One value, or a list.
     pub(crate) fn several(&mut self, key: &str) -> Vec<Placed<String>> {
-        self.read(key, AnyNumber::<WithPlace<Text>>::read)
-            .unwrap_or_default()
+        let read = |reader: &mut Reader, item: &Item<'_>| {
+            let value =
+                |entry: &Item<'_>| WithPlace::<Text>::read(reader, &entry.as_what("one value, or a list"));
+            Some(one_or_list(item).iter().filter_map(value).collect())
+        };
+        self.read(key, read).unwrap_or_default()
     }
 
     /// Each as `NAME=URL`. The file has them so or as a map, alone or in a list.
@@ -168,6 +172,15 @@ impl JobFile {
         let item = Item::new(&entry.node, entry.at, entry.key.to_string());
         read(&mut self.reader, &item)
     }
+}
+
+/// The place of the key that shows a job's file where a gate's configuration was expected.
+pub(super) fn sign_of_job(root: &Node) -> Option<At> {
+    let Value::Map(entries) = &root.value else {
+        return None;
+    };
+    let place = |key: &str| Some(entries.iter().find(|entry| *entry.key == *key)?.at);
+    place("command").filter(|_| place("listeners").is_none())
 }
 
 /// The keys at the top, each in its clean spelling. `None` if this is no job's file at all.

@@ -44,7 +44,7 @@ fn a_wrong_key_is_named_with_its_line() {
             "4:1: lock_name at the top is for one lock",
         ),
         ("may_skip: A", "3:11: --may-skip names none"),
-        ("name:", "name must be"),
+        ("name:", "name must be one value, or a list, and this is empty"),
         ("via: http://me:s3cret@127.0.0.1:1", "3:6: --via is not NAME=URL"),
         (
             "via: { A=http://me:s3cret@127.0.0.1:1 }",
@@ -130,6 +130,13 @@ fn what_is_no_job_s_file_is_told_so_by_each_verb() {
             assert_ends(run(folder.command(&format!("{verb} -f {file}"))), code, words);
         }
     }
+}
+
+#[test]
+fn the_gate_names_a_job_s_file_as_such() {
+    let folder = Folder::with(format!("{LOCK}command: [echo]"));
+    let ended = run(folder.command("check -c job.yaml"));
+    assert_ends(ended, 2, "job.yaml:2:1: this is a job's file");
 }
 
 #[test]

@@ -40,6 +40,14 @@ fn keys_and_values_have_their_usual_spellings() {
 fn what_has_no_sure_meaning_names_its_cause() {
     for (job, words) in [
         (
+            JOB.replace("file: ", "file:\t").into(),
+            "line 2 has a tab after its key's colon",
+        ),
+        (
+            JOB.replace("file: ", "file:").into(),
+            "line 2 has no space after its key's colon",
+        ),
+        (
             JOB.replace("  -", "\t-").into_bytes(),
             "this line is indented with a tab",
         ),
