@@ -3,29 +3,32 @@
 import os
 import re
 import shlex
-import shutil
 import signal
 
-from guide import ROOT, Guide
-from hosts import JOB1, JOB2, STORE, sh, start, until
+from guide import ROOT, Guide, named
+from hosts import JOB1, JOB2, STORE, attempt, sh, start, until
 from init import PASSWORD
 from servers import MARIADB, PSQL, start_mariadb, start_postgres
 from setting import DATA, PATIENCE
+
+FOLDER = DATA / "nightly"
+RUNS = FOLDER / "runs"
 
 
 def only_the_lock():
     start_lock_servers()
     guide = Guide("docs/only-the-lock.md")
-    urls = re.findall(r"\| `(\w+://.*?)` \|", (ROOT / guide.page).read_text())
-    assert len(urls) == 3
-    os.environ.update(REDISCLI_AUTH=PASSWORD)
-    for name, text in {".pgpass": f"store:5432:app:job:{PASSWORD}\n", ".my.cnf": f"[client]\npassword={PASSWORD}\n"}.items():
-        (DATA / name).write_text(text)
-        (DATA / name).chmod(0o600)
-    line = guide.text("0 2 * * *").split(maxsplit=5)[5].replace("/usr/local/bin/fencegate", shutil.which("fencegate"))
-    for url in urls:
-        guide.run(JOB1, "the lock works", lambda command, url=url: command.replace(urls[0], url))
-        with_one_line(line.replace(urls[0], url))
+    rows = re.findall(r"\| `(\w+://.*?)` \| `(\w+)` \|", (ROOT / guide.page).read_text())
+    assert len(rows) == 3
+    FOLDER.mkdir()
+    for url, variable in rows:
+        write_files(guide, url, variable)
+        guide.run(JOB1, "the lock works", here)
+        status = attempt(JOB2, here(guide.text("fencegate status")))
+        assert status.returncode == 1, status
+        runs_once(guide)
+        guide.run(JOB2, "fencegate status", here)
+        is_ended_if_it_hangs(guide)
     guide.assert_all_used()
 
 
@@ -38,23 +41,39 @@ def start_lock_servers():
     until(STORE, f"redis-cli -e -a {PASSWORD} ping")
 
 
-def with_one_line(line):
-    """Cron gives the line to sh, with few variables. It mails what the line prints."""
+def write_files(guide, url, variable):
+    job = re.sub("lock: .*", f"lock: {url}", guide.text("# /srv/nightly/nightly.yaml"))
+    (FOLDER / "nightly.yaml").write_text(job.replace("lease: true\n", "") if url.startswith("redis") else job)
+    variables = guide.text("# /srv/nightly/job.env")
+    (FOLDER / "job.env").write_text(variables.replace("PGPASSWORD", variable).replace("SECRET", PASSWORD))
+    (FOLDER / "job").write_text("#!/bin/sh\necho $PPID >> runs\n")
+    (FOLDER / "job").chmod(0o755)
+    RUNS.write_text("")
 
-    def as_cron(job, changed=line):
-        script = changed.replace("/srv/nightly/job", f"sh -c '{job}'")
-        return shlex.join(["env", "-i", f"HOME={DATA}", "PATH=/usr/bin:/bin", f"REDISCLI_AUTH={PASSWORD}", "sh", "-c", script])
 
-    runs = DATA / "runs"
-    runs.write_text("")
-    first = start(JOB1, as_cron(f"echo $PPID >> {runs}"))
-    until(JOB1, f"test -s {runs} && ! pgrep -P $(cat {runs})")
-    assert sh(JOB2, as_cron(f"echo second >> {runs}")) == ""
-    [hold] = runs.read_text().split()
+def runs_once(guide):
+    """The second host comes after the job's end, and says nothing."""
+    first = start(JOB1, as_cron(guide, JOB1))
+    until(JOB1, f"test -s {RUNS} && ! pgrep -P $(cat {RUNS})")
+    assert sh(JOB2, as_cron(guide, JOB2)) == ""
+    [hold] = RUNS.read_text().split()
     os.kill(int(hold), signal.SIGTERM)
     assert first.wait(PATIENCE) == 0
-    hurried = line.replace("--at-least 5m", "").replace("--at-most 1h", "--at-most 500ms")
+
+
+def is_ended_if_it_hangs(guide):
     for host in [JOB1, JOB2]:
-        assert sh(host, as_cron("sleep 600", hurried)) == "exit code 124, see nightly.log\n"
-        assert "it still ran after --at-most" in sh(host, "tail -1 nightly.log")
-    assert sh(JOB1, as_cron("exit 3", hurried.replace("500ms", "1h"))).startswith("exit code 3,")
+        ended = attempt(host, as_cron(guide, host, "--at-least 1ms --at-most 500ms -- sleep 600"))
+        assert ended.returncode == 124 and "it still ran after --at-most" in ended.stdout, ended
+
+
+def as_cron(guide, host, flags=""):
+    """Cron gives the line to sh, with few variables. It mails all that the line prints."""
+    path, line = guide.text("0 2 * * *").splitlines()
+    path = path.replace("/usr/local/bin", f"{DATA}/.cargo/bin")
+    script = f"exec {here(line.split(maxsplit=5)[5])} {flags} 2>&1"
+    return named(host.name, shlex.join(["exec", "env", "-i", f"HOME={DATA}", path, "sh", "-c", script]))
+
+
+def here(command):
+    return command.replace("/srv/nightly", str(FOLDER))
