@@ -8,6 +8,7 @@
 
 mod barrier;
 mod consul;
+mod contender;
 mod election;
 mod etcd;
 mod exec;
@@ -19,8 +20,10 @@ mod naming;
 mod observer;
 mod obstacle;
 mod open_error;
+mod opening;
 pub(crate) mod password;
 mod postgres;
+mod recorder;
 mod redis;
 mod runs;
 mod servers;
@@ -35,6 +38,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::pin::Pin;
 use std::time::Duration;
 
+pub(crate) use self::contender::Contender;
 pub(crate) use self::election::{Candidacy, Election, Identity, IdentityError};
 pub(crate) use self::holder::{Holder, Start};
 pub use self::lease::{Lease, Next};
@@ -42,18 +46,20 @@ pub(crate) use self::mysql::Facts as MysqlFacts;
 use self::naming::Naming;
 pub(crate) use self::naming::Rank;
 pub use self::observer::{Changes, LockState, Observer};
-pub(crate) use self::obstacle::{Contender, Obstacle, Progress};
+pub(crate) use self::obstacle::{Obstacle, Progress};
 pub(crate) use self::open_error::OpenError;
+pub(crate) use self::opening::{Opened, Request, follow, open_named};
 pub(crate) use self::password::named_file;
 pub use self::postgres::Server as PostgresServer;
 pub(crate) use self::postgres::is_direct_service as is_direct_postgres_service;
+pub(crate) use self::recorder::Recorder;
 pub(crate) use self::redis::sentinel_service;
 pub(crate) use self::redis::{RedisDatabase, redis_database};
 use self::runs::StoredRuns;
-pub(crate) use self::runs::{Recorder, Run, RunsError};
+pub(crate) use self::runs::{Run, RunsError};
 pub(crate) use self::status::{History, Status};
 pub use self::store_url::StoreUrl;
-use crate::base::url::{Parts, Redactor, is_secret};
+use crate::base::url::{Parts, Redactor};
 use crate::base::{Moment, Secret, Token, TokenFormat};
 pub(crate) use crate::clients::variable;
 use crate::endpoint::lock_url::{Form, LockUrl, LockUrlError};
@@ -318,128 +324,6 @@ pub fn open_barrier(
     open_named(&request)
         .map(|opened| (opened.lock as Box<dyn Lock>, opened.warnings))
         .map_err(|error| error.to_string())
-}
-
-/// A lock or a barrier that is not taken yet.
-pub(crate) struct Opened {
-    pub(crate) lock: Box<dyn Contender>,
-    pub(crate) warnings: Vec<String>,
-    /// The name under which an [`Observer`] of the same service finds the holder. It finds no barrier.
-    pub(crate) name: Option<String>,
-    /// An election has none.
-    pub(crate) rank: Option<Rank>,
-}
-
-/// Which lock, barrier or election a client is for.
-#[derive(Clone, Copy)]
-pub(crate) struct Request<'a> {
-    pub(crate) url: &'a str,
-    /// Other users of the machine can read the URL.
-    pub(crate) is_in_arguments: bool,
-    /// With it, the URL is that of the service alone.
-    pub(crate) name: Option<&'a str>,
-    /// Only a barrier has parties.
-    pub(crate) parties: Option<usize>,
-    /// A lock in a database is a row that expires. Other services ignore it.
-    pub(crate) wants_lease: bool,
-    pub(crate) ttl: Duration,
-    /// What the ttl of an `exec:` may grow to.
-    pub(crate) command_ttl_max: Duration,
-}
-
-impl Request<'_> {
-    fn of(url: &str, ttl: Duration) -> Request<'_> {
-        Request {
-            url,
-            is_in_arguments: true,
-            name: None,
-            parties: None,
-            wants_lease: false,
-            ttl,
-            command_ttl_max: ttl,
-        }
-    }
-
-    /// Whether `wants_lease` has an effect in its service.
-    pub(crate) fn can_be_lease(&self) -> bool {
-        service_of(self.url).is_ok_and(|service| service.open_lease.is_some())
-    }
-}
-
-/// A lock, or a barrier.
-pub(crate) fn open_named(request: &Request<'_>) -> Result<Opened, OpenError> {
-    let Request {
-        url: text,
-        name,
-        parties,
-        ttl,
-        command_ttl_max,
-        ..
-    } = *request;
-    let mut warnings = Vec::new();
-    if let Some(command) = text.strip_prefix("exec:").filter(|_| parties.is_none()) {
-        return Ok(Opened {
-            lock: Box::new(exec::Leadership::new(command, name, ttl, command_ttl_max)?),
-            warnings,
-            name: name.map(str::to_owned),
-            rank: None,
-        });
-    }
-    let service = service_of(text)?;
-    let url = service.lock_url(request, &mut warnings)?;
-    let open = service
-        .open_lease
-        .filter(|_| request.wants_lease)
-        .unwrap_or(service.open);
-    let lock = match (parties, service.open_barrier) {
-        (None, _) => open(&url, ttl, &mut warnings)?,
-        (Some(parties), Some(open)) => open(&url, parties, ttl)?,
-        (Some(_), None) => {
-            return Err(OpenError::NoBarrier);
-        }
-    };
-    Ok(Opened {
-        lock,
-        warnings,
-        name: service.name_for_gate(text, &url).filter(|_| parties.is_none()),
-        rank: Some(service.naming.rank(&url, service.schemes[0])),
-    })
-}
-
-/// The election that a URL names, and the name under which an [`Observer`] finds its leader.
-pub(crate) fn follow(
-    request: &Request<'_>,
-    identity: Identity,
-    warnings: &mut Vec<String>,
-) -> Result<(Box<dyn Election>, Option<String>), OpenError> {
-    let text = request.url;
-    let service = service_of(text).ok();
-    let Some((service, follow)) = service.and_then(|service| Some((service, service.follow?))) else {
-        return Err(OpenError::NoElection);
-    };
-    let url = service.lock_url(request, warnings)?;
-    Ok((follow(&url, identity)?, service.name_for_gate(text, &url)))
-}
-
-impl Service {
-    fn lock_url(&self, request: &Request<'_>, warnings: &mut Vec<String>) -> Result<LockUrl, LockUrlError> {
-        let url = LockUrl::of_lock(request.url, request.name, (self.port, self.form), warnings)?;
-        let has_secret = url.password().is_some() || url.options.iter().any(|(name, _)| is_secret(name));
-        if has_secret && request.is_in_arguments {
-            warnings.push(format!(
-                "other users of this machine can read the password in the lock's URL; put it into {} instead",
-                self.password
-            ));
-        }
-        Ok(url)
-    }
-
-    fn name_for_gate(&self, text: &str, url: &LockUrl) -> Option<String> {
-        // A wrongly written URL can have a part of its password where the name stands.
-        let is_in_path = self.form == Form::Name && !url.is_named_apart;
-        let may_be_secret = is_in_path && Redactor::of(text).hidden_in(&url.name) != url.name;
-        (!may_be_secret).then(|| self.naming.plain(&url.name).to_owned())
-    }
 }
 
 fn service_of(text: &str) -> Result<&'static Service, OpenError> {

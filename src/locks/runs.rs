@@ -1,14 +1,12 @@
-//! The record of a lock's runs: one JSON text beside the lock. Each holder reads it once, and writes it at the start
-//! and at the end of its run. The service keeps the text with the highest token, so a late write changes nothing.
+//! The record of a lock's runs: one JSON text beside the lock.
+//! The service keeps the text with the highest token, so a late write changes nothing.
 //!
 //! All its times are on the server's clock. It has nothing of the job's command.
 
 use serde::{Deserialize, Serialize};
 
+use super::Trouble;
 use super::holder::Process;
-use super::{Contender, Number, Trouble};
-use crate::base::Moment;
-use crate::base::clock::boot_now;
 
 /// The stored record. A later version may add members.
 #[derive(Clone, Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -55,14 +53,6 @@ pub(crate) enum RunsError {
     Trouble(#[from] Trouble),
 }
 
-/// Records the run of this process.
-pub(crate) struct Recorder {
-    token: u64,
-    began: Moment,
-    /// The record as it was found, and the start of the run on the server's clock.
-    found: Option<(Runs, u64)>,
-}
-
 impl StoredRuns {
     /// A text that no `hold` has written counts as none, and the next run replaces it.
     pub(super) fn runs(&self) -> Runs {
@@ -72,7 +62,7 @@ impl StoredRuns {
 }
 
 impl Runs {
-    fn add(&mut self, run: Run) {
+    pub(super) fn add(&mut self, run: Run) {
         if run.end.is_some_and(|end| end.exit_code == 0) {
             self.success = Some(run.clone());
         }
@@ -80,44 +70,6 @@ impl Runs {
         if let Some(earlier) = self.latest.replace(run).filter(|earlier| earlier.token != token) {
             self.previous = Some(earlier);
         }
-    }
-}
-
-impl Recorder {
-    /// For a run that begins now. `None` for a pair, whose service keeps no record.
-    pub(crate) fn new(token: Number) -> Option<Recorder> {
-        Some(Recorder {
-            token: token.as_integer()?,
-            began: boot_now(),
-            found: None,
-        })
-    }
-
-    /// Records the start, or with an exit code the end. The end needs no recorded start. The call may be dropped.
-    pub(crate) async fn record(
-        &mut self,
-        lock: &mut dyn Contender,
-        exit_code: Option<u8>,
-    ) -> Result<(), RunsError> {
-        let elapsed_ms = || u64::try_from(boot_now().since(self.began).as_millis()).unwrap_or(0);
-        let (runs, started_ms) = match &mut self.found {
-            Some(found) => found,
-            unread => {
-                let stored = lock.load_runs().await?;
-                unread.insert((stored.runs(), stored.now_ms.saturating_sub(elapsed_ms())))
-            }
-        };
-        runs.add(Run {
-            token: self.token,
-            process: Process::own(),
-            started_ms: *started_ms,
-            end: exit_code.map(|exit_code| RunEnd {
-                ended_ms: *started_ms + elapsed_ms(),
-                exit_code,
-            }),
-        });
-        let text = serde_json::to_string(runs).expect("the record has only texts and numbers");
-        lock.save_runs(self.token, &text).await
     }
 }
 
