@@ -344,6 +344,12 @@ fn not_started(program: &OsStr, error: &io::Error) -> Stop {
                 "{start}…: {error}; hold starts no shell, so put a command line behind `sh -c`, or a variable behind `env`"
             )
         }
+        _ if error.kind() == ErrorKind::NotFound
+            && !program.contains('/')
+            && Path::new(&*program).is_file() =>
+        {
+            format!("{program}: {error}; for the file in the job's folder, write ./{program}")
+        }
         _ => format!("{program}: {error}"),
     };
     match error.kind() {

@@ -160,3 +160,9 @@ fn flags_alone_must_be_complete_and_fit_together() {
         assert_ends(run(Folder::with("").command(words)), code, wanted);
     }
 }
+
+#[test]
+fn a_program_beside_the_file_gets_its_spelling() {
+    let folder = Folder::with(format!("{LOCK}command: [nightly-job]\n")).and("nightly-job", "");
+    assert_ends(folder.hold(""), 127, "write ./nightly-job");
+}
