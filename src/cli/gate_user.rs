@@ -16,11 +16,13 @@ use super::admin_client::process_of;
 use crate::config::{Problem, Store};
 use crate::gate::Config;
 use crate::protocols;
+use crate::setup::draft::UNIT_FILE;
 
-/// A gate's user other than root.
+/// The user of a gate that doesn't run as the user root.
+#[derive(Clone)]
 pub(super) struct GateUser {
     pub uid: u32,
-    gid: u32,
+    pub gid: u32,
     groups: Vec<u32>,
 }
 
@@ -55,8 +57,7 @@ impl GateUser {
             Store::Etcd(_) | Store::Memory => None,
         };
         let Some(marks) = marks.filter(|marks| marks.uid() != ROOT) else {
-            let account = is_packaged(path).then(|| Account::named(PACKAGED_USER));
-            return account.flatten().map(GateUser::from);
+            return GateUser::packaged().filter(|_| is_packaged(path));
         };
         // The user of a container has no account.
         let without_account = GateUser {
@@ -67,13 +68,22 @@ impl GateUser {
         Some(Account::with_uid(marks.uid()).map_or(without_account, GateUser::from))
     }
 
+    /// The user of `packaging/fencegate.service`.
+    pub(super) fn packaged() -> Option<GateUser> {
+        Account::named(PACKAGED_USER).map(GateUser::from)
+    }
+
     /// `None` if this process can't try it.
     pub(super) fn can_read(&self, path: &Path) -> Option<bool> {
         self.attempt(|| File::open(path).is_ok())
     }
 
     /// Runs `step` on a thread with this user's rights. `None` unless this process is root's.
-    fn attempt<T: Send>(&self, step: impl FnOnce() -> T + Send) -> Option<T> {
+    pub(super) fn attempt<T: Send>(&self, step: impl FnOnce() -> T + Send) -> Option<T> {
+        // A user namespace may have only this user, and then forbids a change of the groups.
+        if self.uid == ROOT {
+            return geteuid().is_root().then(step);
+        }
         let (uid, gid) = (Uid::from_raw(self.uid), Gid::from_raw(self.gid));
         let groups: Vec<_> = self.groups.iter().copied().map(Gid::from_raw).collect();
         let as_user = || {
@@ -163,12 +173,11 @@ impl fmt::Display for Unreadable {
 
 /// Whether this is the configuration of `packaging/fencegate.service`.
 pub(super) fn is_packaged(path: &Path) -> bool {
-    let packaged = fs::canonicalize(PACKAGED_FILE);
+    let packaged = fs::canonicalize(UNIT_FILE);
     packaged.is_ok_and(|packaged| path.canonicalize().is_ok_and(|path| path == packaged))
 }
 
 pub(super) const ROOT: u32 = 0;
-const PACKAGED_FILE: &str = "/etc/fencegate/fencegate.yaml";
 const PACKAGED_USER: &std::ffi::CStr = c"fencegate";
 /// `CAP_DAC_OVERRIDE` and `CAP_DAC_READ_SEARCH`.
 const READS_ALL_FILES: u64 = 0b110;

@@ -166,8 +166,12 @@ fn locate(config: Option<&Path>, folder: Option<&Path>) -> Result<(Location, Opt
         let config = config.map(super::load_for_client).transpose()?;
         return Ok((Location::File(folder.to_owned()), config));
     }
-    let config =
-        config.ok_or_else(|| Failed::wrong("name the marks with --config FILE or --folder FOLDER"))?;
+    let config = config.ok_or_else(|| {
+        let for_unit = super::loading::option_for_unit();
+        Failed::wrong(format!(
+            "name the marks with --config FILE or --folder FOLDER\n{for_unit}"
+        ))
+    })?;
     let (config, warnings) = super::load(config)?;
     for mut warning in warnings.into_iter().filter(super::is_about_the_folder) {
         warning.message.insert_str(0, "warning: ");

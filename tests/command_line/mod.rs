@@ -16,6 +16,7 @@ pub mod embed;
 mod examples;
 mod gate_user;
 mod history;
+mod init_service;
 mod install;
 mod kubernetes;
 mod listing;

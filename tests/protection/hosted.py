@@ -13,6 +13,7 @@ from init import PASSWORD, Steps, indented
 from providers import CA, A, B, C, Postgres, certify, point, start_nginx, start_redis
 from servers import MARIADB
 from setting import DATA, PATIENCE
+from unit import install_unit
 
 INIT = "fencegate init --name nightly --jobs job1,job2 "
 INSERT = """psql $DATABASE_URL -c "INSERT INTO runs VALUES ('$WHO')" """
@@ -315,6 +316,14 @@ def job_with_a_role():
     assert "bucket in its path" in (said := sh(JOB1, by_host)), said
     assert sh(GATE, "mc cat store/lake/job/who") == "job2"
 
+    # The job's file also has the proxy.
+    serve = install_unit()
+    steps = Steps(sh(GATE, f"{INIT} --service https://db:9443/lake/job"))
+    start(GATE, serve)
+    until(GATE, "fencegate health -c /etc/fencegate/fencegate.yaml --ready --upstreams")
+    sh(JOB1, f"cp ../gate/nightly.yaml .; WHO=file {steps.hold}; {steps.verify}")
+    assert sh(GATE, "mc cat store/lake/job/who") == "file"
+
     # A policy for the role spares other users of the store. The job keeps its own signature.
     sh(STORE, "\n".join(indented(sh(GATE, "fencegate lock-down -c 0.yaml --undo"))))
     steps = Steps.begin(f"{INIT} -o role.yaml --lock-down account http://store:9002/lake/job", job)
@@ -373,6 +382,10 @@ def gate_with_a_role():
     put = f"curl -fsS --aws-sigv4 aws:amz:us-east-1:s3 -H x-amz-content-sha256:UNSIGNED-PAYLOAD -u job:{PASSWORD} -X PUT -d $WHO"
     job = f"until {put} $AWS_ENDPOINT_URL_S3/lake/job/who || exit; ! test -e again; do sleep 0.2; done"
     assert "credential_process" in sh(GATE, f"{init} --credential-process {role.command} -o other.yaml > /dev/null; cat other.yaml")
+    install_unit()
+    in_path = f"PATH=$PATH:{role.command.parent} {init} --service --credential-process {role.command.name}"
+    assert "the program's whole path" in stops(in_path)
+    assert "/etc/default/fencegate" in sh(GATE, f"{init} --service --credential-process {role.command}")
     steps = Steps.begin(init + f"--role {role.arn} --role-token {role.token_file} --sts {sts.URL}", job)
     steps.assert_open()
 

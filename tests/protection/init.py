@@ -60,6 +60,10 @@ def mariadb_and_webdav():
     steps.assert_closed()
     assert "401" in sh(GATE, "curl -X DELETE http://store:9002/nginx/today?stranger=1")
     assert sh(STORE, "cat www/*/*") == "job2" * 3
+    # The lock's account can also make and use the tables for leases and runs.
+    lock = re.search(r"--lock \S+ --name nightly", steps.hold)[0]
+    assert sh(JOB1, f"fencegate hold {lock} --lease --no-via -- true 2>&1") == ""
+    sh(JOB2, f"fencegate status {lock} --max-age 1h")
 
 
 def redis():
@@ -120,7 +124,7 @@ class Steps:
         self.preparation = "".join(f"{line}\n" for line in preparation)
         # The parts of the lock-down, as they are pasted.
         self.blocks = re.findall(r"(?m)(?:^    .*\n)+", re.split(r"\n\d\. ", self.text)[4])
-        file = self.serve.split()[-1]
+        file = "/etc/fencegate/fencegate.yaml" if self.serve.startswith("systemctl") else self.serve.split()[-1]
         assert PASSWORD not in self.text + sh(GATE, f"cat {file}")
         for warning in re.findall("warning.*", sh(GATE, f"fencegate check -c {file} 2>&1")):
             assert allowed_warning and allowed_warning in warning, warning

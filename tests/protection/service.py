@@ -6,6 +6,7 @@ import re
 
 from hosts import GATE, JOB1, STORE, main, sh, start, until
 from servers import ACCESS, MARIADB, PSQL, start_mariadb, start_postgres
+from unit import install_unit
 
 TABLES = "CREATE TABLE orders (id int); CREATE TABLE items (order_id int); INSERT INTO items VALUES (7);"
 GUARDS = "--guard 'orders=order/{id}' --guard 'items=order/{order_id}'"
@@ -21,6 +22,9 @@ def databases():
     os.environ.update(PGPASSWORD="secret", MYSQL_PWD="secret", LOCK_URL="redis://store")
     assert "name one store" in sh(GATE, f"! fencegate init {GUARDS} redis://store 2>&1")
     assert "write TABLE=PATTERN" in sh(GATE, "! fencegate init --guard orders mysql://app@store/shop 2>&1")
+    install_unit()
+    for_unit = sh(GATE, f"fencegate init --service {GUARDS} postgres://app@store/shop; test ! -e job.yaml")
+    assert "systemctl enable" in for_unit and "fencegate guard postgres" in for_unit and "job's file" not in for_unit, for_unit
     follow("postgres", close_postgres)
     assert "a gate of its own" in sh(GATE, "! fencegate init --add -o postgres.yaml --name job redis://store 2>&1")
     follow("mysql", lambda lines: sh(STORE, MARIADB, "\n".join(lines)))

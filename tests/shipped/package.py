@@ -1,4 +1,4 @@
-"""The Debian package under systemd: from the installation of 0.8.0, through the upgrade, to the purge.
+"""The Debian package under systemd: from the installation of 0.8.0, through the upgrade, to the purge and `init --service`.
 
 The store is nginx. The kernel never stops here, so this doesn't show that the marks survive a loss of power.
 """
@@ -27,6 +27,7 @@ def run(given):
     reload(machine)
     fail(machine)
     remove(machine)
+    set_up_with_init(machine)
 
 
 def install_release(machine):
@@ -97,6 +98,23 @@ def remove(machine):
         expect(state(machine), ("inactive", "disabled"))
         sh(machine, f"cp good.yaml {CONFIGURATION} && systemctl enable --now fencegate")
         assert_stale(machine, 34, after=35)
+
+
+def set_up_with_init(machine):
+    init = "fencegate init --service --name nightly http://127.0.0.1:9001/reports"
+    with check("init --service leaves a changed configuration alone"):
+        assert "--add" in attempt(machine, init).stderr
+        sh(machine, f"cmp good.yaml {CONFIGURATION}")
+    with check("init --service replaces the package's example, and the unit runs its files"):
+        sh(machine, f"{APT} purge fencegate && {APT} install ./new.deb && {init}")
+        expect(state(machine), ("inactive", "disabled"))
+        sh(machine, "systemctl enable --now fencegate")
+        until(machine, f"fencegate fences list | grep '^share/reports *35 ' && grep ready {LOG}")
+        sh(machine, "fencegate hold -f nightly.yaml --lock 'exec:echo 36' -- sh -c 'curl -fsS -X PUT -d new $STORE_URL/today'")
+        expect(sh(machine, "cat /var/www/html/reports/today"), "new")
+    with check("a new installation of the package keeps that configuration without a question"):
+        sh(machine, f"cp {CONFIGURATION} of-init.yaml && {APT} reinstall ./new.deb && cmp of-init.yaml {CONFIGURATION}")
+        expect(state(machine), ("active", "enabled"))
 
 
 def state(machine):

@@ -1,6 +1,6 @@
 //! The configuration that `init` writes or extends, and the files with its secrets. Unless all goes well, none of them stays.
 
-use std::fs::{self, OpenOptions, Permissions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
@@ -8,11 +8,34 @@ use std::path::{Path, PathBuf};
 use super::owner::SecretAccess;
 use crate::cli::failed::Failed;
 use crate::config::as_written;
-use crate::setup::draft::Change;
+use crate::setup::draft::{Change, UNIT_FILE};
 
 /// The files that this run has made. They are removed when this is dropped.
 #[derive(Default)]
-pub(super) struct NewFiles(Vec<PathBuf>);
+pub(super) struct NewFiles(Vec<Made>);
+
+enum Made {
+    File(PathBuf),
+    /// It stays if something else has been put into it.
+    Folder(PathBuf),
+    /// A folder with all that is in it.
+    Tree(PathBuf),
+}
+
+/// The owner and the mode of a new file, whatever the umask is.
+#[derive(Clone, Copy)]
+pub(super) struct Ownership {
+    pub uid: u32,
+    pub gid: u32,
+    pub mode: u32,
+}
+
+impl Ownership {
+    fn give(self, file: &File) -> io::Result<()> {
+        fchown(file, Some(self.uid), Some(self.gid))?;
+        file.set_permissions(Permissions::from_mode(self.mode))
+    }
+}
 
 impl NewFiles {
     /// Writes a secret as one line. It is private until it has its owner.
@@ -47,7 +70,7 @@ impl NewFiles {
         }
     }
 
-    pub(super) fn add(&mut self, path: &Path, text: &str, mode: u32) -> Result<fs::File, Failed> {
+    pub(super) fn add(&mut self, path: &Path, text: &str, mode: u32) -> Result<File, Failed> {
         refuse_existing(path)?;
         let mut options = OpenOptions::new();
         let mut file = options
@@ -56,10 +79,31 @@ impl NewFiles {
             .mode(mode)
             .open(path)
             .map_err(unwritten(path))?;
-        self.0.push(path.to_owned());
+        self.0.push(Made::File(path.to_owned()));
         let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
         written.map_err(unwritten(path))?;
         Ok(file)
+    }
+
+    pub(super) fn add_owned(&mut self, path: &Path, text: &str, ownership: Ownership) -> Result<(), Failed> {
+        let file = self.add(path, text, 0o600)?;
+        ownership.give(&file).map_err(unwritten(path))
+    }
+
+    /// An existing folder stays as it is.
+    pub(super) fn add_folder(&mut self, path: &Path, ownership: Ownership) -> Result<(), Failed> {
+        if path.is_dir() {
+            return Ok(());
+        }
+        fs::create_dir(path).map_err(unwritten(path))?;
+        self.0.push(Made::Folder(path.to_owned()));
+        let given = File::open(path).and_then(|folder| ownership.give(&folder));
+        given.map_err(unwritten(path))
+    }
+
+    /// This run has made the folder, and all that will be in it.
+    pub(super) fn own_tree(&mut self, path: &Path) {
+        self.0.push(Made::Tree(path.to_owned()));
     }
 
     /// Replaces the file in one step, if it still has the text `before`. It keeps its owner, its mode, and a link to it.
@@ -78,14 +122,14 @@ impl NewFiles {
             )));
         }
         let beside = &path.with_added_extension(format!("{}.new", std::process::id()));
-        let new = self.add(beside, after, 0o600)?;
-        let like_old = old.metadata().and_then(|old| {
-            fchown(&new, Some(old.uid()), Some(old.gid()))?;
-            new.set_permissions(old.permissions())
-        });
-        like_old
-            .and_then(|()| fs::rename(beside, path))
-            .map_err(unwritten(path))
+        let about = old.metadata().map_err(unwritten(path))?;
+        let like_old = Ownership {
+            uid: about.uid(),
+            gid: about.gid(),
+            mode: about.mode(),
+        };
+        self.add_owned(beside, after, like_old)?;
+        fs::rename(beside, path).map_err(unwritten(path))
     }
 
     pub(super) fn keep(mut self) {
@@ -95,7 +139,13 @@ impl NewFiles {
 
 impl Drop for NewFiles {
     fn drop(&mut self) {
-        self.0.iter().for_each(|path| drop(fs::remove_file(path)));
+        for made in self.0.iter().rev() {
+            let _stays = match made {
+                Made::File(path) => fs::remove_file(path),
+                Made::Folder(path) => fs::remove_dir(path),
+                Made::Tree(path) => fs::remove_dir_all(path),
+            };
+        }
     }
 }
 
@@ -113,7 +163,10 @@ pub(super) fn read(path: &Path) -> Result<String, Failed> {
     fs::read_to_string(path).map_err(|error| {
         let cure = match error.kind() {
             io::ErrorKind::InvalidData => "save it as UTF-8",
-            _ => "name the gate's file with -o, or leave out --add for a new one",
+            io::ErrorKind::PermissionDenied => "run this as its owner, or as root",
+            _ => &format!(
+                "name the gate's file with -o, or leave out --add for a new one. For {UNIT_FILE}, add --service"
+            ),
         };
         Failed::wrong(format!("{} can't be read: {error}; {cure}", path.display()))
     })

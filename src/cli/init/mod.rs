@@ -2,9 +2,12 @@
 
 mod adding;
 mod file;
+mod job_file;
 mod migration;
 mod owner;
+mod sandbox;
 mod trial;
+mod unit;
 
 use std::collections::HashSet;
 use std::io;
@@ -15,7 +18,9 @@ use ipnet::IpNet;
 use self::file::NewFiles;
 pub(super) use self::migration::migrate;
 use self::owner::SecretAccess;
+use self::unit::Unit;
 use super::failed::{Failed, print};
+use super::loading::cure_for_unit;
 use super::store::id;
 use super::text::plain;
 use crate::base::lock_down::LockDown;
@@ -24,7 +29,7 @@ use crate::endpoint::Endpoint;
 use crate::gate::Config;
 use crate::protocols;
 use crate::setup::draft::existing::Existing;
-use crate::setup::draft::{Draft, Role, Start, Wishes};
+use crate::setup::draft::{Draft, Role, Start, UNIT_FILE, Wishes, shell};
 use crate::setup::guard::{NamedGuard, Pattern, TableName, WrongName};
 use crate::setup::init::{add_all, is_one_database, read};
 
@@ -35,8 +40,12 @@ pub(super) struct Arguments {
     #[arg(required = true, value_name = "STORE_URL")]
     stores: Vec<String>,
     /// The configuration. Without --add, it must not exist.
-    #[arg(short, long, value_name = "FILE", default_value = super::USUAL_FILE)]
+    #[arg(short, long, value_name = "FILE", default_value = super::USUAL_FILE, default_value_if("service", "true", UNIT_FILE))]
     output: PathBuf,
+    /// Set up the systemd service: write /etc/fencegate/fencegate.yaml, its secrets and its marks, and here the job's file
+    /// NAME.yaml. It needs root, includes --strict, and starts nothing.
+    #[arg(long, conflicts_with = "output")]
+    service: bool,
     /// Add a job to the existing configuration, or more stores to the job of --name. Comments and edits stay.
     #[arg(long)]
     add: bool,
@@ -76,31 +85,25 @@ struct Before {
 
 pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
     let output = &arguments.output;
-    let before = match arguments.add {
-        true => Some(Before::read(output)?),
-        false => file::refuse_existing(output).map(|()| None)?,
-    };
-    if arguments.strict
-        && before
-            .as_ref()
-            .is_some_and(|before| before.config.marks_id().is_none())
-    {
-        return Err(Failed::wrong(format!(
-            "{} has no store.id, and --add leaves the marks as they are; run `fencegate store identify` first, or leave out --strict",
-            output.display()
-        )));
-    }
+    let unit = arguments.service.then(|| Unit::find(arguments.add)).transpose()?;
+    let before = arguments.before()?;
     let runtime = super::runtime()?;
     let mut draft = runtime.block_on(arguments.draft(before.as_ref()))?;
+    let mut files = NewFiles::default();
+    if let Some(unit) = &unit {
+        unit.prepare(&mut draft, &mut files)?;
+        job_file::write(&mut draft, &mut files)?;
+    }
     let marks = PathBuf::from(draft.marks_folder());
-    let marks_id = (arguments.strict && !arguments.add)
+    let marks_id = ((arguments.strict || arguments.service) && !arguments.add)
         .then(|| id::id_for(&marks))
         .transpose()?;
     draft.marks_id = marks_id.as_ref().map(ToString::to_string);
-    let mut files = NewFiles::default();
-    let access = before.as_ref().map_or(SecretAccess::Own, |before| {
-        owner::secret_access(output, &before.config)
-    });
+    let access = match (&unit, &before) {
+        (_, Some(before)) => owner::secret_access(output, &before.config),
+        (Some(unit), None) => SecretAccess::Gate(unit.user.clone()),
+        (None, None) => SecretAccess::Own,
+    };
     for (path, secret) in &draft.secrets {
         files.add_secret(Path::new(path), secret, &access)?;
     }
@@ -109,31 +112,51 @@ pub(super) fn run(arguments: &Arguments) -> Result<(), Failed> {
         None => draft.configuration(),
     };
     let (config, mut warnings) = checked(output, &text)?;
+    if let Some(unit) = &unit {
+        sandbox::refuse_files(&unit.user, before.as_ref().map(|before| &before.config), &config)?;
+    }
     if let Some(before) = &before {
         adding::refuse_shared_names(&before.config, &config)?;
         owner::refuse_unreadable(output, &text, &config)?;
         warnings.retain(|new| before.warnings.iter().all(|old| old.message != new.message));
     }
     runtime.block_on(trial::run(&draft, &text))?;
-    let start = match &before {
-        Some(before) => files
-            .replace(output, &before.text, &text)
-            .map(|()| adding::start_of(output, &config))?,
-        None => files.add(output, &text, 0o644).map(|_| Start::Serve)?,
-    };
-    if let Some(marks_id) = &marks_id {
-        id::prepare(&marks, marks_id)?;
+    match (&before, unit.zip(marks_id.as_ref())) {
+        (Some(before), _) => files.replace(output, &before.text, &text)?,
+        (None, Some((unit, marks_id))) => unit.install(&mut files, &text, marks_id)?,
+        (None, None) => {
+            files.add(output, &text, 0o644)?;
+            marks_id.iter().try_for_each(|id| id::prepare(&marks, id))?;
+        }
     }
     files.keep();
     warnings
         .iter()
         .for_each(|warning| eprintln!("warning: {warning}"));
-    let steps = draft.next_steps(output, &start);
+    let start = before.map_or(Start::Serve, |_| adding::start_of(output, &config));
+    let steps = draft.next_steps(output, output == Path::new(super::USUAL_FILE), &start);
     let lines: Vec<_> = steps.lines().map(plain).collect();
     print(&lines.join("\n"))
 }
 
 impl Arguments {
+    /// The file that is to be extended. Without `--add` and `--service`, there must be none.
+    fn before(&self) -> Result<Option<Before>, Failed> {
+        let output = &self.output;
+        let before = match (self.add, self.service) {
+            (true, _) => Before::read(output)?,
+            (false, true) => return Ok(None),
+            (false, false) => return file::refuse_existing(output).map(|()| None),
+        };
+        if self.strict && before.config.marks_id().is_none() {
+            let file = shell(&output.to_string_lossy());
+            return Err(Failed::wrong(format!(
+                "{file} has no store.id, and --add leaves the marks as they are; run `fencegate store identify -c {file}` first, or leave out --strict"
+            )));
+        }
+        Ok(Some(before))
+    }
+
     async fn draft(&self, before: Option<&Before>) -> Result<Draft, Failed> {
         let stores = self.stores()?;
         let draft = match before {
@@ -147,7 +170,11 @@ impl Arguments {
         })?;
         let has_password = stores.iter().any(Endpoint::has_written_password);
         let added = add_all(&mut draft, stores).await;
-        added.map_err(|stopped| Failed::now(plain(&format!("{stopped}. Nothing was written"))))?;
+        let hint = match self.service && std::env::var_os("SUDO_USER").is_some() {
+            true => ". Without -E, sudo drops the variables with the job's passwords",
+            false => "",
+        };
+        added.map_err(|stopped| Failed::now(plain(&format!("{stopped}{hint}. Nothing was written"))))?;
         if self.role.source().is_some() && !draft.uses_role {
             return Err(Failed::wrong(
                 "the gate's role is for a new listener of S3, and these URLs need none. Nothing was written",
@@ -156,9 +183,10 @@ impl Arguments {
         let has_keys = self.role.check().await;
         has_keys.map_err(|error| Failed::now(plain(&format!("{error}. Nothing was written"))))?;
         if has_password {
-            draft.steps.note(
-                "The commands below lack the passwords of your URLs. Put them back, unless they are in the job's variables.",
-            );
+            draft.steps.note(match self.service {
+                true => "The job's file and the commands below lack the passwords of your URLs. Put them into the job's variables.",
+                false => "The commands below lack the passwords of your URLs. Put them back, unless they are in the job's variables.",
+            });
         }
         Ok(draft)
     }
@@ -186,6 +214,7 @@ impl Arguments {
             guards: self.guard.clone(),
             lock_down: self.lock_down,
             role: self.role.clone(),
+            is_for_unit: self.service,
         }
     }
 }
@@ -193,7 +222,8 @@ impl Arguments {
 impl Before {
     fn read(path: &Path) -> Result<Before, Failed> {
         let text = file::read(path)?;
-        let (config, warnings) = parse(path, &text).map_err(Failed::wrong)?;
+        let (config, warnings) =
+            parse(path, &text).map_err(|problems| Failed::wrong(problems + &cure_for_unit(path)))?;
         Ok(Before {
             text,
             config,

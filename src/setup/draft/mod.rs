@@ -9,6 +9,7 @@ mod role;
 mod service;
 mod steps;
 mod tls;
+mod unit;
 mod yaml;
 
 use std::collections::HashSet;
@@ -27,6 +28,7 @@ pub(crate) use self::role::Role;
 use self::steps::Steps;
 pub(crate) use self::steps::{LockStep, Proxy, Start, run_line, shell};
 use self::tls::GateTls;
+pub(crate) use self::unit::{UNIT_FILE, UNIT_LOG, UNIT_MARKS, UNIT_VARIABLES};
 pub(crate) use self::yaml::{Yaml, yaml};
 use super::guard::{Pattern, TableName};
 use crate::base::lock_down::LockDown;
@@ -40,6 +42,8 @@ pub(crate) struct Draft {
     pub wishes: Wishes,
     /// The `store.id` of a new file.
     pub marks_id: Option<String>,
+    /// The `env_file` of the job's file.
+    pub env_file: Option<String>,
     /// The address at which the jobs reach the gate.
     pub ip: IpAddr,
     pub tls: Option<GateTls>,
@@ -92,6 +96,8 @@ pub(crate) struct Wishes {
     /// `None` leaves the choice to what each store shows.
     pub lock_down: Option<LockDown>,
     pub role: Role,
+    /// The gate runs in the systemd unit.
+    pub is_for_unit: bool,
 }
 
 impl Wishes {
@@ -124,6 +130,7 @@ impl Draft {
             stem: whole_path(&output.with_extension(""))?,
             wishes,
             marks_id: None,
+            env_file: None,
             ip,
             tls: tls.transpose().map_err(wrong)?,
             existing: Existing::default(),
@@ -295,7 +302,10 @@ impl Draft {
 
     /// The `store.path` of a new file.
     pub fn marks_folder(&self) -> String {
-        format!("{}.marks", self.stem)
+        match self.wishes.is_for_unit {
+            true => UNIT_MARKS.into(),
+            false => format!("{}.marks", self.stem),
+        }
     }
 
     /// The text of a new file.
@@ -304,6 +314,7 @@ impl Draft {
         let whole = yaml! {
             version: "2",
             store: store.commented("the highest tokens: never delete or restore it"),
+            log: self.wishes.is_for_unit.then(|| yaml! { file: UNIT_LOG }),
             admin: self.admin.clone(),
             locks: self.locks(),
             listeners: self.listeners.clone(),

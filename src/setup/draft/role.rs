@@ -29,6 +29,14 @@ impl Role {
         self.credential_process.clone().or_else(|| self.web_identity())
     }
 
+    /// The program of `--credential-process`, and its arguments.
+    pub(crate) fn command(&self) -> Option<&[String]> {
+        match self.credential_process.as_ref()? {
+            Source::Process(words) => Some(words),
+            Source::WebIdentity(_) => None,
+        }
+    }
+
     /// Asks for keys once. Here a command can show its messages, which the gate drops.
     pub(crate) async fn check(&self) -> io::Result<()> {
         match self.source() {

@@ -90,35 +90,39 @@ impl Draft {
         ));
     }
 
-    pub fn next_steps(&self, output: &Path, start: &Start) -> String {
+    /// `is_usual`: a command finds `output` without `-c`.
+    pub fn next_steps(&self, output: &Path, is_usual: bool, start: &Start) -> String {
         let steps = &self.steps;
         let file = shell(&output.to_string_lossy());
         let mut lines = Vec::from_iter(steps.found.iter().map(|found| format!("Found {found}.")));
         lines.push(self.written(&file, start));
+        if self.has_job_file() {
+            lines.push(format!("Wrote the job's file {}.", shell(&self.job_file_name())));
+        }
         lines.push(format!("Only {} can connect.", self.hosts()));
         lines.extend(steps.notes.clone());
         lines.extend(self.tls.is_some().then(|| PRIVATE_AUTHORITY.into()));
         let risks = self.risks(&file, start);
         lines.extend((!risks.is_empty()).then(|| "\nStill unsafe afterwards:".into()));
         lines.extend(risks.iter().map(|risk| format!("* {risk}")));
-        lines.push(match start {
-            Start::Serve => format!("\n1. Start the gate:\n    fencegate serve -c {file}"),
-            Start::Unknown => format!(
-                "\n1. init sees no gate that runs with this file. If there is one, run `fencegate reload`. Otherwise start it:\n    \
-                 fencegate serve -c {file}"
-            ),
-            Start::Reload => format!("\n1. Let the running gate read the file:\n    fencegate reload -c {file}"),
-            Start::Restart(keys) => format!(
-                "\n1. The gate needs a restart, because it runs with another value for {}. Stop it, and start it again:\n    \
-                 fencegate serve -c {file}",
-                keys.join(", ")
-            ),
-        });
+        let is_for_unit = self.wishes.is_for_unit;
+        let start = match is_for_unit {
+            true => start_step_of_unit(start),
+            false => start_step(start, &file),
+        };
+        lines.push(format!("\n1. {start}"));
         lines.push(match self.wishes.guards.is_empty() {
+            true if is_for_unit => self.steps_of_job_file(),
             true => self.steps_of_job(),
             false => self.steps_of_service(),
         });
-        lines.push("\nFor later changes, see docs/changes.md and `fencegate lock-down`.".into());
+        let option = match is_usual {
+            true => String::new(),
+            false => format!(" -c {file}"),
+        };
+        lines.push(format!(
+            "\nFor later changes, see docs/changes.md and `fencegate lock-down{option}`."
+        ));
         lines.join("\n")
     }
 
@@ -166,29 +170,22 @@ impl Draft {
 
     fn steps_of_job(&self) -> String {
         let steps = &self.steps;
-        let (lock, preparation) = match &steps.lock {
-            _ if self.is_known_job => (LOCK_VARIABLE.into(), KEEP_LOCK.into()),
-            Some(lock) => (shell(&lock.url), lock.preparation.clone()),
-            None => (LOCK_VARIABLE.into(), CHOOSE_LOCK.to_owned()),
+        let preparation = match &steps.lock {
+            _ if self.is_known_job => KEEP_LOCK,
+            Some(lock) => &lock.preparation,
+            None => CHOOSE_LOCK,
         };
-        let elsewhere = match steps.closes_server && lock == LOCK_VARIABLE {
+        let elsewhere = match steps.closes_server && self.lock_url() == LOCK_VARIABLE {
             true => LOCK_ELSEWHERE,
             false => "",
         };
-        let name = self.wishes.lock_name.as_deref().unwrap_or("job");
-        let common = format!("--lock {lock} --name {name}{}", options("--via", &steps.vias));
-        let (variables, for_hold, for_verify) = match &steps.proxy {
-            Some(Proxy {
-                variables,
-                store,
-                gate,
-            }) => (
+        let (variables, proxy) = match &steps.proxy {
+            Some(Proxy { variables, gate, .. }) => (
                 variables
                     .iter()
                     .map(|variable| shell(variable) + " ")
                     .collect::<String>(),
                 options("--via", &[format!("http_proxy={gate}")]),
-                options("--catch", &[format!("{store}={gate}")]),
             ),
             None => Default::default(),
         };
@@ -198,13 +195,49 @@ impl Draft {
         };
         format!(
             "\n2. {preparation}{elsewhere}\n\
-             \n3. Run the job{advice}:\n    {variables}fencegate hold --strict --exact {common}{for_hold} -- ./job\n\
+             \n3. Run the job{advice}:\n    {variables}fencegate hold --strict --exact {}{proxy} -- ./job\n\
              \n4. {}\n\
-             \n5. Verify, on a host of the job and with its passwords:\n    fencegate verify --strict {common}{for_verify}{}{}",
+             \n5. Verify, on a host of the job and with its passwords:\n    {}",
+            self.common_flags(),
             self.lock_down_step(),
-            options("--store", &steps.stores),
-            if steps.is_anonymous { " --anonymous" } else { "" },
+            self.verify_with_flags(),
         )
+    }
+
+    pub(super) fn verify_with_flags(&self) -> String {
+        let proxy = self.steps.proxy.iter();
+        let caught = Vec::from_iter(proxy.map(|Proxy { store, gate, .. }| format!("{store}={gate}")));
+        format!(
+            "fencegate verify --strict {}{}{}",
+            self.common_flags(),
+            options("--catch", &caught),
+            self.stores_to_verify()
+        )
+    }
+
+    pub(super) fn stores_to_verify(&self) -> String {
+        let anonymous = if self.steps.is_anonymous {
+            " --anonymous"
+        } else {
+            ""
+        };
+        options("--store", &self.steps.stores) + anonymous
+    }
+
+    /// The options that `hold` and `verify` share.
+    fn common_flags(&self) -> String {
+        let vias = options("--via", &self.steps.vias);
+        format!("--lock {} --name {}{vias}", self.lock_url(), self.lock_name())
+    }
+
+    /// As a word for a shell.
+    fn lock_url(&self) -> String {
+        let offered = self.steps.lock.as_ref().filter(|_| !self.is_known_job);
+        offered.map_or(LOCK_VARIABLE.into(), |lock| shell(&lock.url))
+    }
+
+    pub(super) fn lock_name(&self) -> &str {
+        self.wishes.lock_name.as_deref().unwrap_or("job")
     }
 
     pub(super) fn lock_down_step(&self) -> String {
@@ -212,6 +245,37 @@ impl Draft {
             "Lock down the stores. If another application shares a user, first give it its own.\n{}",
             self.steps.lock_down.join("\n")
         )
+    }
+}
+
+fn start_step(start: &Start, file: &str) -> String {
+    match start {
+        Start::Serve => format!("Start the gate:\n    fencegate serve -c {file}"),
+        Start::Unknown => format!(
+            "init sees no gate that runs with this file. If there is one, run `fencegate reload`. Otherwise start it:\n    \
+             fencegate serve -c {file}"
+        ),
+        Start::Reload => format!("Let the running gate read the file:\n    fencegate reload -c {file}"),
+        Start::Restart(keys) => format!(
+            "The gate needs a restart, because it runs with another value for {}. Stop it, and start it again:\n    \
+             fencegate serve -c {file}",
+            keys.join(", ")
+        ),
+    }
+}
+
+fn start_step_of_unit(start: &Start) -> String {
+    match start {
+        Start::Serve => "Start the gate:\n    systemctl enable --now fencegate".into(),
+        Start::Unknown => {
+            "init sees no gate that runs with this file. Start it:\n    systemctl enable --now fencegate"
+                .into()
+        }
+        Start::Reload => "Let the running gate read the file:\n    systemctl reload fencegate".into(),
+        Start::Restart(keys) => format!(
+            "The gate needs a restart, because it runs with another value for {}:\n    systemctl restart fencegate",
+            keys.join(", ")
+        ),
     }
 }
 
@@ -245,9 +309,9 @@ pub(crate) fn shell(text: &str) -> String {
 const PRIVATE_AUTHORITY: &str =
     "If the gate's certificate has a private authority, name that in SSL_CERT_FILE on the job's hosts.";
 const LENT_ADDRESS: &str = "The job gets each right that a store gives to this host's address.";
-const CHOOSE_LOCK: &str = "Set LOCK_URL to a lock service that the job reaches directly: etcd://HOST:2379, kubernetes://NAMESPACE, \
+pub(super) const CHOOSE_LOCK: &str = "Set LOCK_URL to a lock service that the job reaches directly: etcd://HOST:2379, kubernetes://NAMESPACE, \
     zookeeper://HOST:2181, postgres://USER@HOST/DATABASE, mysql://USER@HOST/DATABASE, or redis://HOST on another server than the job's data.";
 const LOCK_VARIABLE: &str = "\"$LOCK_URL\"";
 const KEEP_LOCK: &str = "Set LOCK_URL to the --lock that the job has now. The tokens of another lock service can't be compared with its marks.";
-const LOCK_ELSEWHERE: &str =
+pub(super) const LOCK_ELSEWHERE: &str =
     " Step 4 closes a whole server to the job, so the lock can't live there, not even in another database.";

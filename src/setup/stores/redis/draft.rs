@@ -178,9 +178,12 @@ impl Logins {
         draft.steps.note(
             "Redis: the gate refuses DEBUG, MONITOR, REPLICAOF, and most of ACL, CONFIG, MODULE and SLOWLOG.",
         );
-        draft
-            .steps
-            .note("Redis: if the job takes its password from the URL, add it to that of --via.");
+        draft.steps.note(match draft.wishes.is_for_unit {
+            true => {
+                "Redis: if the job takes its password from the URL, add ${REDISCLI_AUTH} to that of `via`."
+            }
+            false => "Redis: if the job takes its password from the URL, add it to that of --via.",
+        });
         Ok(Logins {
             clients: vec![yaml! { name: "job", username: user, password_file: &*of_job }],
             upstream: yaml! { credentials: yaml! { username: user, password_file: &*of_gate } },

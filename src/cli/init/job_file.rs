@@ -1,0 +1,39 @@
+//! The job's file that `init --service` writes into the working folder.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+use super::file::{NewFiles, Ownership};
+use crate::cli::failed::Failed;
+use crate::config::read_env_file;
+use crate::setup::draft::Draft;
+
+/// The file has no secret. It belongs to the folder's owner, who may have called `init` through `sudo`.
+pub(super) fn write(draft: &mut Draft, files: &mut NewFiles) -> Result<(), Failed> {
+    if !draft.has_job_file() {
+        return Ok(());
+    }
+    let name = draft.job_file_name();
+    let path = Path::new(&name);
+    if path.symlink_metadata().is_ok() {
+        return Err(Failed::wrong(format!(
+            "{name} exists, and init overwrites no job's file; move it away, or run init in another folder. Nothing was written"
+        )));
+    }
+    let folder = Path::new(".").metadata();
+    let folder = folder.map_err(|error| Failed::now(format!("the working folder can't be read: {error}")))?;
+    let like_folder = Ownership {
+        uid: folder.uid(),
+        gid: folder.gid(),
+        mode: 0o644,
+    };
+    let usual = [draft.job_stem() + ".env", "job.env".into()];
+    draft.env_file = usual.into_iter().find(|name| is_loaded(Path::new(name)));
+    files.add_owned(path, &draft.job_file(), like_folder)
+}
+
+/// Whether `init` runs with the variables of this file, as `hold` would read them. Otherwise it may be another job's.
+fn is_loaded(env_file: &Path) -> bool {
+    let is_set = |(name, value): &(String, String)| std::env::var(name).is_ok_and(|own| own == *value);
+    env_file.is_file() && read_env_file(env_file).is_ok_and(|all| !all.is_empty() && all.iter().all(is_set))
+}

@@ -1,0 +1,85 @@
+//! What a gate in `packaging/fencegate.service` lacks, although `init` has it: some folders, root's rights, and variables.
+
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::cli::failed::Failed;
+use crate::cli::gate_user::GateUser;
+use crate::endpoint::variable_os;
+use crate::gate::Config;
+use crate::setup::draft::{Draft, Role, UNIT_VARIABLES, shell};
+
+/// Refuses a file that only `after` names, and that the unit could not read. A copy would miss each renewal of a
+/// certificate, so `init` makes none.
+pub(super) fn refuse_files(user: &GateUser, before: Option<&Config>, after: &Config) -> Result<(), Failed> {
+    let is_new = |path: &&Path| before.into_iter().flat_map(named_files).all(|old| old != *path);
+    named_files(after)
+        .filter(is_new)
+        .try_for_each(|path| refuse_file(user, path))
+}
+
+/// Refuses a `--credential-process` whose program or files the unit could not use.
+pub(super) fn refuse_command(user: &GateUser, role: &Role) -> Result<(), Failed> {
+    let Some([name, arguments @ ..]) = role.command() else {
+        return Ok(());
+    };
+    let mut places = UNIT_PATH.iter().map(|folder| Path::new(folder).join(name));
+    let program = places.find(|path| path.is_file()).ok_or_else(|| {
+        Failed::now(format!(
+            "the service has no {name} in its PATH; give --credential-process the program's whole path. Nothing was written"
+        ))
+    })?;
+    let arguments = arguments.iter().map(PathBuf::from);
+    let files = arguments.filter(|path| path.is_absolute() && path.is_file());
+    files
+        .chain([program])
+        .try_for_each(|path| refuse_file(user, &path))
+}
+
+/// Names the variables that the configuration can't replace.
+pub(super) fn note_variables(draft: &mut Draft) {
+    if draft.wishes.role.command().is_some() {
+        draft.steps.note(format!(
+            "The service runs --credential-process as the user fencegate, and only with the variables in {UNIT_VARIABLES}."
+        ));
+    }
+    if draft.steps.has_tls && variable_os("SSL_CERT_DIR").is_some() {
+        draft.steps.note(format!(
+            "The service lacks your SSL_CERT_DIR. Set it in {UNIT_VARIABLES}."
+        ));
+    }
+}
+
+fn refuse_file(user: &GateUser, path: &Path) -> Result<(), Failed> {
+    let shown = shell(&path.to_string_lossy());
+    let problem = match hidden_folder(path) {
+        Some(folder) => format!(
+            "the service can't see {folder}, so it can't read {shown}. Keep that file in /etc/fencegate"
+        ),
+        None if user.can_read(path) == Some(false) => format!(
+            "the user fencegate can't read {shown}. Let it read that file and enter its folders, or keep the file in /etc/fencegate"
+        ),
+        None => return Ok(()),
+    };
+    let is_program = path.metadata().is_ok_and(|about| about.mode() & 0o100 != 0);
+    let mode = if is_program { "750" } else { "640" };
+    Err(Failed::now(format!(
+        "{problem}, and name it there:\n    install -m {mode} -g fencegate {shown} /etc/fencegate/\nNothing was written"
+    )))
+}
+
+/// The folder of `ProtectHome` or `PrivateTmp` through which this path leads, also by a link.
+fn hidden_folder(path: &Path) -> Option<&'static str> {
+    let resolved = path.ancestors().filter_map(|part| part.canonicalize().ok());
+    let mut passed = resolved.chain([path.to_owned()]);
+    passed.find_map(|part| HIDDEN.into_iter().find(|folder| part.starts_with(folder)))
+}
+
+fn named_files(config: &Config) -> impl Iterator<Item = &Path> {
+    let values = config.shown.iter().filter(|(key, _)| key.ends_with("_file"));
+    values.filter_map(|(_, value)| value.as_str().map(Path::new))
+}
+
+const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
+/// The `PATH` that systemd gives a service.
+const UNIT_PATH: [&str; 4] = ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin"];

@@ -1,0 +1,176 @@
+//! `init --service`: the places of `packaging/fencegate.service`, and who owns them. It never starts or stops the unit.
+
+use std::fs::{self, DirBuilder};
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use ring::digest::{SHA256, digest};
+
+use super::file::{NewFiles, Ownership};
+use super::sandbox;
+use crate::base::hex;
+use crate::cli::USUAL_FILE;
+use crate::cli::admin_client::process_of;
+use crate::cli::failed::Failed;
+use crate::cli::gate_user::{GateUser, ROOT};
+use crate::cli::store::id;
+use crate::marks::ledger::MarksId;
+use crate::marks::ledger::file::{Offline, OpenError};
+use crate::setup::draft::{Draft, UNIT_FILE, UNIT_LOG, UNIT_MARKS};
+
+/// The unit on this machine, which is ready for what `init` is to do.
+pub(super) struct Unit {
+    pub user: GateUser,
+    /// `init` writes the whole configuration.
+    is_new: bool,
+    /// The text of the package's example, if that is the configuration.
+    example: Option<String>,
+}
+
+impl Unit {
+    /// `adds`: the configuration must be in use. Otherwise it must be missing, or be the example.
+    pub(super) fn find(adds: bool) -> Result<Unit, Failed> {
+        if !rustix::process::geteuid().is_root() {
+            return Err(Failed::now(NOT_ROOT));
+        }
+        let user = GateUser::packaged().ok_or_else(|| Failed::now(NO_USER))?;
+        let path = Path::new(UNIT_FILE);
+        let example = fs::read_to_string(path).ok().filter(|text| is_example(text));
+        let is_in_use = path.symlink_metadata().is_ok() && example.is_none();
+        match (adds, is_in_use) {
+            (true, false) => Err(Failed::wrong(format!(
+                "{UNIT_FILE} has no job yet; leave out --add for the first one"
+            ))),
+            (false, true) => Err(Failed::wrong(format!(
+                "{UNIT_FILE} is not the package's example, and init overwrites nothing else; add to it with --add, or move it away"
+            ))),
+            (false, false) if process_of(path).is_some() => Err(Failed::now(format!(
+                "a gate runs with {UNIT_FILE}, and has the ports and the marks; stop it first: systemctl stop fencegate"
+            ))),
+            (true, true) | (false, false) => Ok(Unit {
+                user,
+                is_new: !adds,
+                example,
+            }),
+        }
+    }
+
+    /// Gets the folders ready, and tells the draft what the user must know of the unit.
+    pub(super) fn prepare(&self, draft: &mut Draft, files: &mut NewFiles) -> Result<(), Failed> {
+        sandbox::refuse_command(&self.user, &draft.wishes.role)?;
+        sandbox::note_variables(draft);
+        draft.steps.note("Step 1 and `fencegate lock-down` need root.");
+        if !self.is_new {
+            return Ok(());
+        }
+        self.make_folders(files)?;
+        if self.check_earlier_files()? {
+            draft
+                .steps
+                .note("The marks of an earlier gate are there, and stay.");
+        }
+        if Path::new(USUAL_FILE).exists() {
+            draft.steps.risk(format!(
+                "The service lacks the marks of {USUAL_FILE}. If that gate has served this job, move them, as docs/operating.md says."
+            ));
+        }
+        Ok(())
+    }
+
+    /// Makes the missing ones of the folders in `packaging/fencegate.tmpfiles`.
+    fn make_folders(&self, files: &mut NewFiles) -> Result<(), Failed> {
+        for (file, uid) in [
+            (UNIT_FILE, ROOT),
+            (UNIT_MARKS, self.user.uid),
+            (UNIT_LOG, self.user.uid),
+        ] {
+            let folder = Path::new(file).parent().expect("each of these is in a folder");
+            files.add_folder(folder, self.ownership(uid, FOLDER_MODE))?;
+        }
+        Ok(())
+    }
+
+    /// Refuses marks or a log of an earlier gate with which the unit could not start. Returns whether there are marks.
+    fn check_earlier_files(&self) -> Result<bool, Failed> {
+        let marks = Path::new(UNIT_MARKS);
+        let inside = fs::read_dir(marks).into_iter().flatten().flatten();
+        let mut paths = [marks.into(), UNIT_LOG.into()]
+            .into_iter()
+            .chain(inside.map(|entry| entry.path()));
+        // A file system that is mounted for the marks has this folder.
+        let is_foreign = |path: &PathBuf| {
+            !path.ends_with("lost+found") && path.metadata().is_ok_and(|about| about.uid() != self.user.uid)
+        };
+        if let Some(path) = paths.find(is_foreign) {
+            return Err(Failed::now(format!(
+                "{0} belongs to another user than the service; run: chown -R fencegate: {0}",
+                path.display()
+            )));
+        }
+        self.as_user(|| match Offline::look(marks) {
+            Ok(_) => Ok(true),
+            Err(OpenError::Absent { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        })
+    }
+
+    /// Makes the marks, and then the configuration. That comes last, because the example can't be brought back.
+    pub(super) fn install(&self, files: &mut NewFiles, text: &str, marks_id: &MarksId) -> Result<(), Failed> {
+        let path = Path::new(UNIT_FILE);
+        if self.example.is_some() && self.user.can_read(path) == Some(false) {
+            return Err(Failed::now(format!(
+                "the service can't read {UNIT_FILE}; run: chmod 644 {UNIT_FILE}"
+            )));
+        }
+        self.prepare_marks(files, marks_id)?;
+        match &self.example {
+            Some(example) => files.replace(path, example, text),
+            None => files.add_owned(path, text, self.ownership(ROOT, 0o640)),
+        }
+    }
+
+    fn prepare_marks(&self, files: &mut NewFiles, marks_id: &MarksId) -> Result<(), Failed> {
+        let marks = Path::new(UNIT_MARKS);
+        self.as_user(|| {
+            match DirBuilder::new().mode(FOLDER_MODE).create(marks) {
+                Ok(()) => files.own_tree(marks),
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                Err(error) => {
+                    return Err(Failed::now(format!(
+                        "the user fencegate can't make {UNIT_MARKS}: {error}; to give its folder the right owner, run: \
+                         systemd-tmpfiles --create fencegate.conf"
+                    )));
+                }
+            }
+            id::prepare(marks, marks_id)
+        })
+    }
+
+    /// The unit's user owns the folder of the marks, so root doesn't follow the links in it.
+    fn as_user<T: Send>(&self, step: impl FnOnce() -> Result<T, Failed> + Send) -> Result<T, Failed> {
+        let refused =
+            || Failed::now("this process may not act as the user fencegate; run it as the machine's root");
+        self.user.attempt(step).ok_or_else(refused)?
+    }
+
+    fn ownership(&self, uid: u32, mode: u32) -> Ownership {
+        Ownership {
+            uid,
+            gid: self.user.gid,
+            mode,
+        }
+    }
+}
+
+fn is_example(text: &str) -> bool {
+    EXAMPLES.contains(&&*hex(digest(&SHA256, text.as_bytes()).as_ref()))
+}
+
+/// The SHA-256 of each text that `packaging/fencegate.yaml` has had in a release.
+const EXAMPLES: [&str; 1] = ["d587ee59a6047042c2d4e28c21ae60ddc3df144dec6c63ca70f5290f930c2e0d"];
+const FOLDER_MODE: u32 = 0o750;
+const NOT_ROOT: &str = "init --service writes to /etc/fencegate, so it needs root. Run it in root's shell, or with `sudo -E`, \
+    which passes on the variables with the job's passwords";
+const NO_USER: &str = "this machine has no user fencegate. Install the Debian package, or follow the steps at the top of \
+    packaging/fencegate.service. Then run this again";

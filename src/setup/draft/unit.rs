@@ -1,0 +1,134 @@
+//! What `--service` changes in a draft: the gate runs in `packaging/fencegate.service`, and the job gets a file.
+
+use super::steps::{CHOOSE_LOCK, LOCK_ELSEWHERE};
+use super::{Draft, Yaml, shell};
+
+/// The unit's configuration.
+pub(crate) const UNIT_FILE: &str = "/etc/fencegate/fencegate.yaml";
+/// The unit's `EnvironmentFile`.
+pub(crate) const UNIT_VARIABLES: &str = "/etc/default/fencegate";
+pub(crate) const UNIT_MARKS: &str = "/var/lib/fencegate/marks";
+pub(crate) const UNIT_LOG: &str = "/var/log/fencegate/fencegate.log";
+
+impl Draft {
+    /// Whether `init` writes a file for the job. A known job has further stores, and `--guard` is for no job.
+    pub fn has_job_file(&self) -> bool {
+        self.wishes.is_for_unit && self.wishes.guards.is_empty() && !self.is_known_job
+    }
+
+    /// The name of the job's file without its extension. It is no path and no option, whatever the lock's name is.
+    pub fn job_stem(&self) -> String {
+        let name = self.lock_name().replace(['/', ':'], "-");
+        match name.trim_start_matches(['-', '.']) {
+            "" => "job".into(),
+            name => name.into(),
+        }
+    }
+
+    pub fn job_file_name(&self) -> String {
+        self.job_stem() + ".yaml"
+    }
+
+    /// The text of the job's file. Only the user knows the job's schedule, so the keys for a timer are comments.
+    pub fn job_file(&self) -> String {
+        let value = |text: &str| Yaml::from(text).without_comments();
+        let lock = match &self.steps.lock {
+            Some(lock) => value(&lock.url),
+            None => "${LOCK_URL}   # set it in the env_file, or write the URL here".into(),
+        };
+        let env_file = match &self.env_file {
+            Some(file) => format!("env_file: {}", value(file)),
+            None => format!("# env_file: {}.env", self.job_stem()),
+        };
+        let lease = self.steps.lock.as_ref().map_or("", |_| LEASE);
+        format!(
+            "# {}\n\
+             lock: {lock}\n\
+             name: {}\n\
+             {env_file}   # the job's passwords, as NAME=VALUE\n\
+             via:\n{}\
+             command: {}   # it runs in this file's folder\n\
+             {TIMER}{lease}",
+            self.job_file_name(),
+            value(self.lock_name()),
+            self.via_entries("  "),
+            self.command(),
+        )
+    }
+
+    fn via_entries(&self, indent: &str) -> String {
+        let proxy = self.steps.proxy.iter().map(|proxy| ("http_proxy", &*proxy.gate));
+        let vias = self.steps.vias.iter().filter_map(|via| via.split_once('='));
+        let entry = |(name, url)| format!("{indent}{name}: {}\n", Yaml::from(url).without_comments());
+        vias.chain(proxy).map(entry).collect()
+    }
+
+    fn command(&self) -> String {
+        let mut words = vec!["./job"];
+        if let Some(proxy) = &self.steps.proxy {
+            let variables = proxy.variables.iter().map(String::as_str);
+            words = ["env"].into_iter().chain(variables).chain(words).collect();
+        }
+        Yaml::from(words).without_comments()
+    }
+
+    pub(super) fn steps_of_job_file(&self) -> String {
+        let steps = &self.steps;
+        let file = shell(&self.job_file_name());
+        let preparation = match &steps.lock {
+            _ if self.is_known_job => KEEP_LOCK.into(),
+            Some(lock) => lock.preparation.clone(),
+            None if steps.closes_server => format!("{CHOOSE_LOCK}{LOCK_ELSEWHERE}"),
+            None => CHOOSE_LOCK.into(),
+        };
+        let run = match self.is_known_job {
+            true => self.changes_of_job_file(),
+            false => format!(
+                "Check `command` in the job's file. Copy it{} to the job's hosts, and run the job there:\n    \
+                 fencegate hold -f {file}",
+                self.env_file
+                    .as_ref()
+                    .map_or(String::new(), |name| format!(" and {}", shell(name)))
+            ),
+        };
+        // `verify` can't use a proxy, so it needs other options than the job.
+        let verify = match steps.proxy {
+            Some(_) => self.verify_with_flags(),
+            None => format!("fencegate verify -f {file}{}", self.stores_to_verify()),
+        };
+        format!(
+            "\n2. {preparation}\n\
+             \n3. {run}\n\
+             \n4. {}\n\
+             \n5. Verify, on a host of the job and with its passwords:\n    {verify}",
+            self.lock_down_step(),
+        )
+    }
+
+    fn changes_of_job_file(&self) -> String {
+        let variables = self.steps.proxy.as_ref().map(|proxy| {
+            let variables = Vec::from_iter(proxy.variables.iter().map(|variable| shell(variable)));
+            format!(
+                "\nAlso give the job these variables:\n    {}",
+                variables.join(" ")
+            )
+        });
+        format!(
+            "On each host, add the URLs that the job's file lacks to its `via`, each with its own variable:\n{}{}",
+            self.via_entries("    ").trim_end(),
+            variables.unwrap_or_default()
+        )
+    }
+}
+
+const TIMER: &str = "
+# Before a timer starts the job on several hosts, set these three:
+# if_busy: skip   # a host that finds the lock taken does nothing
+# at_least: 5m    # keeps the lock, so a short job doesn't run twice. Choose less than the time between runs
+# at_most: 1h     # ends a job that hangs. Choose well above your longest run
+";
+const LEASE: &str = "
+# lease: true     # the job outlasts a restart of the lock's database. All its hosts need version 0.11 or newer
+";
+const KEEP_LOCK: &str =
+    "Keep the job's lock. The tokens of another lock service can't be compared with its marks.";
