@@ -193,7 +193,13 @@ fn every_page_that_a_message_or_a_comment_names_exists() {
 /// `tests/protection/guide.py` says what counts as the output of a block.
 #[test]
 fn a_page_shows_output_only_if_a_scene_compares_it() {
-    let scripts = ["changes.py", "guides.py", "hosted.py", "lock_guide.py"];
+    let scripts = [
+        "changes.py",
+        "cron_job.py",
+        "guides.py",
+        "hosted.py",
+        "lock_guide.py",
+    ];
     let scenes = scripts.map(|name| pages::page(&format!("tests/protection/{name}")));
     for (path, text) in pages::all() {
         let opening = format!("guide = Guide(\"{path}\")");

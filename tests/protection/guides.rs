@@ -1,5 +1,5 @@
 //! The commands of the README and the guides, as they are written there, and the output that these pages show.
-//! `guides.py` has the steps.
+//! `guides.py` and `cron_job.py` have the steps.
 
 use super::with_programs;
 use crate::harness::backends::installed;
@@ -21,7 +21,7 @@ fn one_line_for_cron_runs_a_job_once_with_each_of_three_servers() {
 
 #[test]
 fn a_cron_job_on_two_hosts_runs_once_and_its_late_write_is_kept_out() {
-    follow("cron_job", &[MINIO]);
+    with_programs(&[MINIO], "cron_job.py", "cron_job");
 }
 
 #[test]

@@ -9,7 +9,6 @@ import time
 
 from checks import check, expect
 from hosts import GATE, NETWORK, STORE, sh, until
-from machine import WORK
 from servers import PSQL
 
 UNITS = "/etc/systemd/system"
@@ -23,18 +22,24 @@ sleep 2 || true
 exit 7
 """
 HUNG_JOB = "echo $$ > working; sleep 600\n"
+END_LOCKS_SESSION = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'app_locks'"
 
 
-def follow(guide, gate, jobs):
-    for machine in jobs:
-        sh(machine, f"useradd --create-home job; chown -R job: {WORK}; chmod 600 job.env")
-    with check("cron starts the job on both hosts, and it runs once"):
-        with_cron(guide, jobs)
-    with check("the timer fires on both hosts: the job runs once, and the other host's 75 is a success"):
+def follow(reader):
+    guide, gate, jobs = reader.guide, reader.gate, reader.jobs
+    with check("cron starts the job on both hosts, and it runs once, after at most 15 commands"):
+        reader.set_keys("if_busy")
+        with_cron(reader.crontab(), jobs)
+        reader.assert_few_commands()
+    with check("the timer fires on both hosts: the job runs once, and the other host skips it"):
         holder, other = with_timer(guide, jobs)
-    with check("systemctl stop during --at-least is a success, and frees the lock"):
+    with check("status names the holder"):
+        assert f"holder {holder.name}," in " ".join(sh(other, as_job("fencegate status -f nightly.yaml")).split())
+    with check("systemctl stop during at_least is a success, and frees the lock"):
         sh(holder, "systemctl stop nightly")
         assert_end(holder, "success", 0)
+        sh(jobs[1], as_job("fencegate hold -f nightly.yaml --at-least 1ms"))
+        guide.run(jobs[0], "fencegate status", as_job)
         start_long_job(guide, other)
     with check("systemctl stop sends TERM once, and the service has the job's exit code"):
         sh(other, "systemctl stop nightly")
@@ -44,13 +49,20 @@ def follow(guide, gate, jobs):
         start_long_job(guide, other, HUNG_JOB)
         sh(other, "systemctl stop nightly")
         assert_end(other, "success", 143)
-    with check("--at-most ends a job that hangs, and the service fails with 124"):
-        unit = guide.text("# nightly.service\n")
-        install(other, unit.replace("--at-least 5m --at-most 1h", "--at-most 10s"))
+    with check("at_most ends a job that hangs, and the service fails with 124"):
+        sh(other, "cp nightly.yaml usual.yaml; sed -i '/^at_least/d; s/^at_most: 1h/at_most: 10s/' nightly.yaml")
         start_long_job(guide, other, HUNG_JOB)
         assert_end(other, "exit-code", 124)
-        install(other, unit)
+        sh(other, "cp usual.yaml nightly.yaml")
     lose_the_lock(guide, holder)
+    with check("with the settings for a long job, it outlasts the end of the lock's connection"):
+        guide.run(gate, "shutdown_timeout")
+        reader.set_keys("lease: true")
+        start_long_job(guide, holder)
+        sh(STORE, f"{PSQL} app", END_LOCKS_SESSION)
+        expect(sh(other, as_job("fencegate hold -f nightly.yaml -- false")), "")
+        sh(holder, "test ! -s signals; systemctl stop nightly")
+        assert_end(holder, "exit-code", 7)
     with check("without the gate, the job doesn't start, and the service fails with 125"):
         before = runs()
         sh(gate, "systemctl stop fencegate")
@@ -59,12 +71,16 @@ def follow(guide, gate, jobs):
         expect(runs(), before)
 
 
-def with_cron(guide, jobs):
+def as_job(command):
+    return f"runuser --user job -- {command}"
+
+
+def with_cron(crontab, jobs):
     before = runs()
     sh(GATE, "mc rm store/reports/today")
     two_o_clock = move_to_the_night(jobs)
     for machine in jobs:
-        sh(machine, "crontab -u job - && systemctl start cron", guide.text("0 2 * * *"))
+        sh(machine, "crontab -u job - && systemctl start cron", crontab)
     time.sleep(max(0, two_o_clock - time.time()))
     for machine in jobs:
         until(machine, "journalctl --unit cron | grep '(job) CMD'")
@@ -89,7 +105,7 @@ def with_timer(guide, jobs):
     for machine in jobs:
         until(machine, "systemctl show nightly | grep '^ExecMainPID=[1-9]'")
     holder, other = only_run(before, jobs)
-    assert_end(other, "success", 75)
+    assert_end(other, "success", 0)
     expect(runs(), [*before, holder.name])
     expect(holder.unit("nightly")["ActiveState"], "active")
     # The job has ended, and `hold` keeps the lock.
@@ -100,7 +116,7 @@ def with_timer(guide, jobs):
 def lose_the_lock(guide, machine):
     with check("if the lock's connection is closed, the job ends, and the service fails with 76"):
         start_long_job(guide, machine)
-        sh(STORE, f"{PSQL} app", "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname = 'app_locks'")
+        sh(STORE, f"{PSQL} app", END_LOCKS_SESSION)
         assert_end(machine, "exit-code", 76)
     with check("if the lock can't be renewed, the job gets TERM, and the service fails with 76"):
         start_long_job(guide, machine)
@@ -112,11 +128,6 @@ def lose_the_lock(guide, machine):
 async def assert_end_while_cut_off(machine):
     async with NETWORK.cut([(machine.host, STORE)]):
         assert_end(machine, "exit-code", 76)
-
-
-def install(machine, unit):
-    machine.write(f"{UNITS}/nightly.service", unit)
-    sh(machine, "systemctl daemon-reload")
 
 
 def start_long_job(guide, machine, more=LONG_JOB):
