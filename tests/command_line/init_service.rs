@@ -119,7 +119,15 @@ fn a_refusal_names_its_cure_and_changes_nothing() {
         )
     };
     let as_anna = INIT.replace("fencegate", AS_ANNA);
-    let table: [(&str, &str, &str); 13] = [
+    let open = redis::Server::start();
+    let by_sudo = format!("unset REDISCLI_AUTH; SUDO_COMMAND='{INIT}' {INIT}");
+    let table: [(&str, &str, &str); 15] = [
+        (":", &by_sudo, "Without -E"),
+        (
+            &format!("STORE=redis://127.0.0.1:{}", open.port),
+            &by_sudo,
+            "after `sudo -i`",
+        ),
         (":", &as_anna, "sudo -E"),
         (
             "sed -i /fencegate/d /etc/passwd",

@@ -87,6 +87,8 @@ def cron_job():
     serve = install_unit()
     guide = Guide("docs/cron-job.md")
     reader = Reader(guide, GATE, [JOB1, JOB2])
+    for url in ["postgres://job@store/app", "http://store:9000/reports"]:
+        assert "sudo -E" in sh(GATE, f"! SUDO_COMMAND='fencegate init --service' fencegate init --service {url} 2>&1")
     steps = Steps(reader.init())
     plain = sh(GATE, guide.text("fencegate init").replace("--service", "--strict") + "rm -r fence.*")
     for text, lines_max in [(steps.text, 44), (plain, 42)]:

@@ -105,8 +105,11 @@ def set_up_with_init(machine):
     with check("init --service leaves a changed configuration alone"):
         assert "--add" in attempt(machine, init).stderr
         sh(machine, f"cmp good.yaml {CONFIGURATION}")
+    with check("under sudo, init --service stops at a store for which it has no password"):
+        sh(machine, f"{APT} purge fencegate && {APT} install ./new.deb")
+        assert "sudo -E" in attempt(machine, f"sudo {init}").stderr
     with check("init --service replaces the package's example, and the unit runs its files"):
-        sh(machine, f"{APT} purge fencegate && {APT} install ./new.deb && {init}")
+        sh(machine, "sudo bash", init)
         expect(state(machine), ("inactive", "disabled"))
         sh(machine, "systemctl enable --now fencegate")
         until(machine, f"fencegate fences list | grep '^share/reports *35 ' && grep ready {LOG}")

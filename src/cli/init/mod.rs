@@ -170,7 +170,7 @@ impl Arguments {
         })?;
         let has_password = stores.iter().any(Endpoint::has_written_password);
         let added = add_all(&mut draft, stores).await;
-        let hint = match self.service && std::env::var_os("SUDO_USER").is_some() {
+        let hint = match self.service && unit::is_started_by_sudo() {
             true => ". Without -E, sudo drops the variables with the job's passwords",
             false => "",
         };

@@ -15,6 +15,7 @@ use crate::cli::admin_client::process_of;
 use crate::cli::failed::Failed;
 use crate::cli::gate_user::{GateUser, ROOT};
 use crate::cli::store::id;
+use crate::cli::text::plain;
 use crate::marks::ledger::MarksId;
 use crate::marks::ledger::file::{Offline, OpenError};
 use crate::setup::draft::{Draft, UNIT_FILE, UNIT_LOG, UNIT_MARKS};
@@ -58,6 +59,18 @@ impl Unit {
 
     /// Gets the folders ready, and tells the draft what the user must know of the unit.
     pub(super) fn prepare(&self, draft: &mut Draft, files: &mut NewFiles) -> Result<(), Failed> {
+        // A gate for a job without logins checks less, and a second run could not replace its configuration.
+        if let Some(store) = draft
+            .steps
+            .without_password
+            .first()
+            .filter(|_| is_started_by_sudo())
+        {
+            return Err(Failed::now(plain(&format!(
+                "{store}: init has found no password or keys, and sudo may have dropped their variables. Run it with `sudo -E`. \
+                 If the job has none, run it in root's shell, after `sudo -i`. Nothing was written"
+            ))));
+        }
         sandbox::refuse_command(&self.user, &draft.wishes.role)?;
         sandbox::note_variables(draft);
         draft.steps.note("Step 1 and `fencegate lock-down` need root.");
@@ -161,6 +174,11 @@ impl Unit {
             mode,
         }
     }
+}
+
+/// Whether `sudo` has started this very command, and not a shell. It may then have dropped the caller's variables.
+pub(super) fn is_started_by_sudo() -> bool {
+    std::env::var("SUDO_COMMAND").is_ok_and(|command| command.contains(" --service"))
 }
 
 fn is_example(text: &str) -> bool {

@@ -26,8 +26,10 @@ pub(crate) struct Steps {
     pub lock: Option<LockStep>,
     /// The lock-down closes a whole server.
     pub closes_server: bool,
-    /// The job has no password for some store.
+    /// `verify` needs `--anonymous`.
     pub is_anonymous: bool,
+    /// The stores for which `init` has found no password and no keys.
+    pub without_password: Vec<String>,
     /// The job has TLS to some store.
     pub has_tls: bool,
 }

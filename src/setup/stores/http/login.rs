@@ -16,6 +16,12 @@ pub(super) async fn clients(
     folders: &[Location<'_>],
 ) -> io::Result<Vec<Yaml>> {
     let store = folders[0].url.address();
+    if folders
+        .iter()
+        .any(|folder| matches!(folder.login, Login::Anonymous))
+    {
+        draft.steps.without_password.push(store.clone());
+    }
     for folder in folders {
         if let Some(why) = obstacle(draft, folder).await? {
             draft.note_no_login(&store, &why);

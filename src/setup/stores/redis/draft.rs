@@ -194,6 +194,7 @@ impl Logins {
     fn without_password(draft: &mut Draft, name: &str, url: &Endpoint) -> io::Result<Logins> {
         draft.note_no_login(&url.address(), "the job has no password");
         draft.steps.is_anonymous = true;
+        draft.steps.without_password.push(url.address());
         let upstream = match url.login().user {
             // For the gate's own questions. A user without a password takes any.
             Some(user) => {

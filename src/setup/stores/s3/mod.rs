@@ -229,6 +229,7 @@ fn permanent_keys<'p>(draft: &mut Draft, bucket: &'p Location<'_>) -> io::Result
         }
         Login::S3(_) => "the job's keys are temporary",
         Login::Anonymous | Login::Password { .. } => {
+            draft.steps.without_password.push(bucket.url.address());
             "init has found no keys in AWS_ACCESS_KEY_ID or a profile"
         }
     };

@@ -246,6 +246,9 @@ impl<'u> Account<'u> {
             true => "",
             false => ", without TLS (for TLS, add ?sslrootcert=FILE)",
         };
+        if product.is_none() {
+            draft.steps.without_password.push(server.address());
+        }
         draft.steps.found.push(format!(
             "{} at {}, with the database {}{tls}",
             product.unwrap_or(&format!(
