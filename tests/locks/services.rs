@@ -5,13 +5,14 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::harness::backends::{Nginx, installed};
 use crate::harness::etcd::Etcd;
 use crate::harness::gate::{Setup, ask, program, wait_until};
 use crate::harness::locks::zookeeper::SMALL_JVM;
 use crate::harness::locks::{Consul, PASSWORD, Service, postgres_program};
+use crate::harness::poll::poll;
 use crate::harness::processes::{is_alive, send_signal};
 use crate::harness::programs::with_clients;
 use crate::harness::redis::Server;
@@ -128,9 +129,10 @@ impl Holder {
     /// Asserts that `hold` reports a lost lock, and that no process of the job is left.
     #[track_caller]
     fn loses_its_lock(mut self) {
-        let since = Instant::now();
-        assert_eq!(self.hold.wait().unwrap().code(), Some(76));
-        assert!(since.elapsed() < Duration::from_secs(30), "{:?}", since.elapsed());
+        let ended = poll("the end of hold", Duration::from_secs(30), || {
+            self.hold.try_wait().unwrap()
+        });
+        assert_eq!(ended.code(), Some(76));
         for pid in &self.words[1..] {
             assert!(!is_alive(pid), "process {pid} still runs");
         }
