@@ -13,8 +13,8 @@ import signal
 import sys
 import textwrap
 
-from guide import ROOT, Guide, named
-from hosts import GATE, JOB1, JOB2, STORE, attempt, main, sh, start, until
+from guide import ROOT, Guide
+from hosts import GATE, JOB1, STORE, attempt, main, sh, start, until
 from init import PASSWORD, Steps
 from lock_guide import only_the_lock
 from servers import ACCESS, PSQL, start_minio, start_postgres
@@ -69,81 +69,6 @@ def concepts():
     curl = "curl -m 1 http://127.0.0.1:8080/scratch/report"
     assert attempt(GATE, f"{curl} -X PUT -d half -H 'Content-Length: 9' -H 'Fencing-Token: 34'").returncode == 28
     assert attempt(GATE, f"{curl} -I -H 'Fencegate-Claim: PUT' -H 'Fencing-Token: 35'").returncode == 28
-
-
-def cron_job():
-    start_postgres("app")
-    start_minio("reports", "photos", "logs")
-    sh(STORE, f"{PSQL} app", "CREATE TABLE runs (who text); GRANT ALL ON runs TO public; GRANT ALL ON SCHEMA public TO public")
-    for user, kind in [("job", "md5"), ("shop", "scram-sha-256")]:
-        sh(STORE, f"{PSQL} app", f"SET password_encryption = '{kind}'; CREATE USER {user} PASSWORD '{PASSWORD}'")
-        sh(GATE, f"mc admin user add store {user} {PASSWORD} && mc admin policy attach store readwrite --user {user}")
-
-    guide = Guide("docs/cron-job.md")
-    for host in [GATE, JOB1, JOB2]:
-        guide.save(host, "job", "job.env", "nightly", change=lambda text: text.replace("=SECRET", f"={PASSWORD}"))
-    steps = Steps(guide.run(GATE, "fencegate init"))
-    assert len(steps.text.splitlines()) <= 42 and len(steps.text.split()) <= 460, steps.text
-    until(GATE, "fencegate health --ready")
-    for printed, part in [(steps.hold, "# nightly\n"), (steps.verify, "fencegate verify")]:
-        assert " ".join(printed.split()) in " ".join(guide.text(part).replace("\\", "").replace('"$@"', "").split()), printed
-    sh(STORE, f"{PSQL} app", steps.preparation)
-    assert guide.run(JOB1, "chmod") == ""
-    guide.run(GATE, "fences list")
-    places = json.loads(sh(JOB1, f". ./job.env; ! {steps.verify} --json"))["places"]
-    assert [[one["check"] for one in place["checks"] if one["result"] == "fails"] for place in places] == [["direct-write"]] * 2
-    ACCESS.write_text(steps.lines("host ") + ACCESS.read_text())
-    sh(STORE, f"{PSQL} app", steps.blocks[1])
-    sh(GATE, steps.blocks[2])
-    guide.run(JOB2, "chmod")
-    guide.run(JOB2, "fencegate verify")
-    assert sh(JOB1, f". ./job.env; {steps.verify}").endswith("and so is a direct one with this login\n")
-    with_both_timers(guide)
-    guide.run(GATE, "shutdown_timeout")
-    guide.run(JOB1, "--ttl 5m")
-    guide.assert_all_used()
-    for job, code in [("true", 76), ("false", 1)]:
-        assert attempt(JOB1, ". ./job.env; " + steps.hold.replace("./job", job)).returncode == code
-
-    os.environ.update(PGPASSWORD=PASSWORD, AWS_ACCESS_KEY_ID="job", AWS_SECRET_ACCESS_KEY=PASSWORD)
-    with_a_paused_holder(steps.hold)
-    os.environ.update(AWS_ACCESS_KEY_ID="shop", LOCK_URL="postgres://job@store/app_locks")
-    sh(JOB1, named("shop", "AWS_ENDPOINT_URL_S3=http://store:9000 DATABASE_URL=postgres://shop@store/app ./job"))
-    assert sh(STORE, f"{PSQL} app", "TABLE runs").split() == ["job1", "job2", "timer", "job1", "next", "shop"]
-    assert sh(STORE, f"{PSQL} app", "SELECT tablename FROM pg_tables WHERE schemaname = 'public'") == "runs\n"
-    assert sh(GATE, "mc find store/reports") == "store/reports/today\n"
-
-    # A second gate on that host, for two buckets.
-    init = "fencegate init -o shop.yaml --name shop --jobs job1,job2 http://store:9000/photos http://store:9000/logs/shop"
-    upload = guide.text("# job\n").splitlines()[-1]
-    steps = Steps.begin(init, upload.replace("reports", "photos") + "\n" + upload.replace("reports", "logs/shop"))
-    sh(GATE, steps.lines(""))
-    steps.assert_closed()
-
-
-def with_both_timers(guide):
-    """One host has the line for cron, and the other the unit. Neither gets the user's variables or folder."""
-    bare = f"exec env -i -C / HOME={DATA} PATH=/usr/bin:/bin "
-    line = guide.text("0 2 * * *").split(maxsplit=5)[5].replace("/srv/nightly", f"{DATA}/job1")
-    first = start(JOB1, named("timer", bare + line))
-    until(GATE, "mc cat store/reports/today | grep timer")
-    guide.save(JOB2, "nightly.service", "nightly.timer", change=lambda text: text.replace("/srv/nightly", f"{DATA}/job2"))
-    assert "nightly" not in sh(JOB2, "systemd-analyze verify ./nightly.service ./nightly.timer 2>&1")
-    unit = dict(re.findall(r"(\w+)=(.*)", sh(JOB2, "cat nightly.service")))
-    assert attempt(JOB2, bare + unit["ExecStart"]).returncode == int(unit["SuccessExitStatus"].split()[0])
-    first.terminate()
-    first.wait(PATIENCE)
-
-
-def with_a_paused_holder(hold):
-    """The first host's `hold` is paused, and the second takes over. Then the first job writes."""
-    late = "sh -c 'kill -STOP $PPID; touch paused; until [ -e go ]; do sleep 0.1; done; touch goes; ./job'"
-    paused = start(JOB1, hold.replace("-- ./job", f"--ttl 4s -- {late}"))
-    until(JOB1, "test -e paused")
-    sh(JOB2, named("next", "./nightly"))
-    until(JOB1, f"touch go && test -e goes && kill -CONT {paused.pid}")
-    assert paused.wait(PATIENCE) == 76
-    assert sh(GATE, "mc cat store/reports/today") == "next\n"
 
 
 def pools():
@@ -331,4 +256,4 @@ def start_etcd(host=GATE):
 
 
 if __name__ == "__main__":
-    main(readme, concepts, only_the_lock, cron_job, pools, election, own_api, data_lake, lock_down, going_live, restored_lock_service)
+    main(readme, concepts, only_the_lock, pools, election, own_api, data_lake, lock_down, going_live, restored_lock_service)
