@@ -59,7 +59,7 @@ const VERSION: &str = env!("FENCEGATE_VERSION");
 #[derive(Subcommand)]
 enum Verb {
     /// Look at your stores, write a configuration for them, and print the next commands.
-    Init(init::Arguments),
+    Init(Box<init::Arguments>),
     /// Run the gate.
     Serve(Configured),
     /// Check a configuration.

@@ -85,7 +85,11 @@ fn problem(report: &Report, max_age: Option<Duration>) -> Option<String> {
             "the last success of {name} was {} ago, which is more than --max-age",
             span(age)
         )),
-        None => Some(format!("no success of {name} is recorded")),
+        None if history.last_run.is_some() => Some(format!("no success of {name} is recorded")),
+        None => Some(format!(
+            "no success of {name} is recorded, and no other run. If the job has run, its user lacks the right to the \
+             record; see \"Who has the lock\" in docs/lock-services.md"
+        )),
     }
 }
 
@@ -107,7 +111,12 @@ fn as_text(report: &Report) -> Option<String> {
     let Status { holder, history } = report.status.as_ref().ok()?;
     let mut rows = vec![
         ("lock", name_of(report)),
-        ("holder", holder.as_ref().map_or("none".into(), holder_row)),
+        (
+            "holder",
+            holder
+                .as_ref()
+                .map_or("none".into(), |holder| holder_row(holder, history.as_ref().ok())),
+        ),
     ];
     match history {
         Ok(history) => {
@@ -124,9 +133,12 @@ fn as_text(report: &Report) -> Option<String> {
     )
 }
 
-fn holder_row(holder: &Holder) -> String {
+fn holder_row(holder: &Holder, history: Option<&History>) -> String {
     let who = holder_text(holder).unwrap_or_else(|| "a process that has left no name".into());
     match holder.token {
+        Some(token) if history.is_some_and(|history| history.has_ended(holder)) => {
+            format!("{who}, token {token}; its job has ended")
+        }
         Some(token) => format!("{who}, token {token}"),
         None => format!("{who}, without a token"),
     }
@@ -143,7 +155,7 @@ fn run_row(run: Option<&Run>) -> String {
             rfc3339(end.ended_ms),
             end.exit_code
         ),
-        None => format!("{start}, without a recorded end: hold was killed or cut off"),
+        None => format!("{start}, without a recorded end"),
     }
 }
 

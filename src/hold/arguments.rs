@@ -35,10 +35,15 @@ pub(super) enum ArgumentError {
     )]
     ClaimWithoutResource,
     /// The text is not shown: it may be a URL.
-    #[error(
-        "--may-skip names none of the job's stores; give the NAME of a --via, or an ADDRESS of a --catch"
-    )]
-    SkipsUnknownWay,
+    #[error("--may-skip names none of the job's stores; give {}", skippable(.0))]
+    SkipsUnknownWay(Vec<String>),
+}
+
+fn skippable(variables: &[String]) -> String {
+    match variables {
+        [] => "the NAME of a --via, or an ADDRESS of a --catch".into(),
+        _ => format!("{}, or an ADDRESS of a --catch", variables.join(", ")),
+    }
 }
 
 impl From<ArgumentError> for Stop {

@@ -341,14 +341,17 @@ fn not_started(program: &OsStr, error: &io::Error) -> Stop {
     let message = match program.split_once(|sign: char| sign == '=' || sign.is_whitespace()) {
         Some((start, _)) if !Path::new(&*program).exists() => {
             format!(
-                "{start}…: {error}; hold starts no shell, so put a command line behind `sh -c`, or a variable behind `env`"
+                "{start}…: {error}; hold starts no shell, so put a command line behind `sh -c`, or a variable behind `env`. \
+                 In a job's file, put commas between the words of a list"
             )
         }
-        _ if error.kind() == ErrorKind::NotFound
-            && !program.contains('/')
-            && Path::new(&*program).is_file() =>
-        {
-            format!("{program}: {error}; for the file in the job's folder, write ./{program}")
+        _ if error.kind() == ErrorKind::NotFound && Path::new(&*program).is_file() => {
+            match program.contains('/') {
+                true => format!(
+                    "{program}: the file is there, but its interpreter is not; check its #! line, and save it without CRLF"
+                ),
+                false => format!("{program}: {error}; for the file in the job's folder, write ./{program}"),
+            }
         }
         _ => format!("{program}: {error}"),
     };

@@ -1,13 +1,15 @@
 //! Records the start and the end of a run beside each of its locks, for `fencegate status`. A run never fails for that.
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::Stop;
 use super::holding::Holding;
 use super::say::say;
+use super::signals::Signals;
+use super::{RETRY, Stop};
 use crate::base::clock::boot_now;
 use crate::locks::{Recorder, RunsError, Trouble};
 
@@ -18,23 +20,49 @@ impl Recording {
     pub(super) async fn begin(holding: &mut Holding) -> Recording {
         let recorders = holding.held.iter().map(|held| Recorder::new(held.number));
         let mut recording = Recording(recorders.collect());
-        // No lock is renewed meanwhile.
-        let ends = holding.leases.iter().map(|lease| lease.get().end_at());
-        let left = ends.min().unwrap_or_default().since(boot_now());
+        let left = time_left(holding);
         let _the_end_tries_again = recording.record(holding, None, RECORD_MAX.min(left / 3)).await;
         recording
     }
 
-    pub(super) async fn end(mut self, holding: &mut Holding, outcome: &Result<u8, Stop>) {
-        let (exit_code, has_lost) = match outcome {
-            Ok(code) => (*code, false),
-            Err(stop) => (stop.exit_code, stop.lost.is_some()),
-        };
-        let limit = if has_lost { AFTER_LOSS_MAX } else { RECORD_MAX };
-        let troubles = self.record(holding, Some(exit_code), limit).await;
-        if let Some(trouble) = troubles.first().filter(|_| !has_lost) {
-            say!("warning: the end of this run may be missing in `fencegate status`: {trouble}");
+    /// It tries again for a while, because monitoring would take a missing success for a failure. It breaks if
+    /// a signal has ended that wait.
+    pub(super) async fn end(
+        mut self,
+        holding: &mut Holding,
+        outcome: &Result<u8, Stop>,
+        signals: &mut Signals,
+    ) -> ControlFlow<()> {
+        let exit_code = Some(outcome.as_ref().map_or_else(|stop| stop.exit_code, |code| *code));
+        if outcome.as_ref().is_err_and(|stop| stop.lost.is_some()) {
+            let _said_with_the_loss = self.record(holding, exit_code, AFTER_LOSS_MAX).await;
+            return ControlFlow::Continue(());
         }
+        let deadline = Instant::now() + (time_left(holding) / 2).clamp(RECORD_MAX, END_MAX);
+        let trying = async {
+            // The first try may meet a dead connection. A later one needs time for a login.
+            let mut limit = RECORD_MAX;
+            loop {
+                match self.record(holding, exit_code, limit).await.pop()? {
+                    Trouble::Away(_) if Instant::now() + RETRY < deadline => sleep(RETRY / 4).await,
+                    trouble => return Some(trouble.to_string()),
+                }
+                limit = deadline.duration_since(Instant::now());
+            }
+        };
+        let interrupted = async {
+            // A signal must not cost the record that a healthy service writes in a moment.
+            sleep(RECORD_MAX).await;
+            signals.ending().await
+        };
+        let (failure, flow) = tokio::select! {
+            failure = trying => (failure, ControlFlow::Continue(())),
+            _ = interrupted => (Some("a signal has ended the wait".into()), ControlFlow::Break(())),
+        };
+        if let Some(why) = failure {
+            say!("warning: the end of this run may be missing in `fencegate status`: {why}");
+        }
+        flow
     }
 
     async fn record(
@@ -56,14 +84,21 @@ impl Recording {
                         None
                     }
                     Ok(Err(RunsError::Trouble(trouble))) => Some(trouble),
-                    Err(_late) => Some(Trouble::Away(format!("no answer within {limit:?}"))),
+                    Err(_late) => Some(Trouble::Away(format!("no answer within {limit:.0?}"))),
                 }
             });
         join_all(writes).await.into_iter().flatten().collect()
     }
 }
 
+/// No lock is renewed during a record.
+fn time_left(holding: &Holding) -> Duration {
+    let ends = holding.leases.iter().map(|lease| lease.get().end_at());
+    ends.min().unwrap_or_default().since(boot_now())
+}
+
 /// A first record needs six round trips.
 const RECORD_MAX: Duration = Duration::from_secs(3);
+const END_MAX: Duration = Duration::from_secs(15);
 /// The service of a lost lock is often away.
 const AFTER_LOSS_MAX: Duration = Duration::from_secs(1);

@@ -33,8 +33,8 @@ pub(super) async fn run_under_locks(plan: &Plan<'_>, signals: &mut Signals) -> R
     let mut kept_until = None;
     let outcome = run_in_term(renewals, &term, plan, signals, &mut kept_until).await;
     let outcome = outcome.map_err(|stop| stop.during(&term));
-    recording.end(&mut holding, &outcome).await;
-    if let Some(end) = kept_until {
+    let flow = recording.end(&mut holding, &outcome, signals).await;
+    if let Some(end) = kept_until.filter(|_| flow.is_continue()) {
         holding.renewals().0.keep_until(end, signals).await;
     }
     holding.release(outcome, options, signals).await

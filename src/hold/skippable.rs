@@ -11,7 +11,9 @@ pub(super) fn ways(names: &[String], vias: &[Via], catches: &[Catch]) -> Result<
         let variable = name.trim_start_matches('$');
         let via = vias.iter().position(|via| via.variable == variable);
         via.or_else(|| Some(vias.len() + catch_with(name, catches)?))
-            .ok_or(ArgumentError::SkipsUnknownWay)
+            .ok_or_else(|| {
+                ArgumentError::SkipsUnknownWay(vias.iter().map(|via| via.variable.clone()).collect())
+            })
     };
     names.iter().map(way).collect()
 }

@@ -24,7 +24,7 @@ pub(crate) enum Obstacle {
     TableLocked,
     #[error(
         "no job has the lock, but the server doesn't commit a write to the table fencegate_locks; check its \
-         synchronous replicas, its disk, and the locks on that table"
+         synchronous replicas, its disk, its pooler, and the locks on that table"
     )]
     Commit,
     #[error("no job has the lock, but an earlier waiter has not taken it yet; raise --wait")]

@@ -36,5 +36,8 @@ where
         }
     };
     let ended = staggered(attempts, head_start, answered).await;
-    ended.map_err(|reasons| Trouble::Away(reasons.join("; ")))?
+    ended.map_err(|mut reasons| {
+        reasons.dedup();
+        Trouble::Away(reasons.join("; "))
+    })?
 }

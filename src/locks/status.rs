@@ -66,6 +66,13 @@ impl History {
         }
     }
 
+    /// Whether this holder only keeps the lock after its job, as for `--at-least`.
+    pub(crate) fn has_ended(&self, holder: &Holder) -> bool {
+        self.last_run
+            .as_ref()
+            .is_some_and(|run| is_holder(run, Some(holder)))
+    }
+
     /// The time since the end of the last success.
     pub(crate) fn success_age(&self) -> Option<Duration> {
         let end = self.last_success.as_ref()?.end?;

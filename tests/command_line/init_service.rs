@@ -1,6 +1,8 @@
 //! `init --service`, in namespaces that have their own processes, `/etc`, `/var/lib` and `/var/log`.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::chown;
 use std::process::Command;
 
@@ -121,7 +123,11 @@ fn a_refusal_names_its_cure_and_changes_nothing() {
     let as_anna = INIT.replace("fencegate", AS_ANNA);
     let open = redis::Server::start();
     let by_sudo = format!("unset REDISCLI_AUTH; SUDO_COMMAND='{INIT}' {INIT}");
-    let table: [(&str, &str, &str); 15] = [
+    let asks_for_login = TcpListener::bind("127.0.0.1:0").unwrap();
+    let without_password = format!("STORE=http://job@{}/files", asks_for_login.local_addr().unwrap());
+    std::thread::spawn(move || asks_for_login.incoming().flatten().for_each(ask_for_login));
+    let table: [(&str, &str, &str); 16] = [
+        (&without_password, INIT, "the store asks for a login"),
         (":", &by_sudo, "Without -E"),
         (
             &format!("STORE=redis://127.0.0.1:{}", open.port),
@@ -180,6 +186,14 @@ fn a_refusal_names_its_cure_and_changes_nothing() {
         ));
         assert!(refused.is_fine().err.contains(cure), "{cure}: {refused:?}");
     }
+}
+
+fn ask_for_login(mut client: TcpStream) {
+    let head = BufReader::new(&client).lines().map_while(Result::ok);
+    head.take_while(|line| !line.is_empty()).for_each(drop);
+    let answer =
+        "HTTP/1.1 401 No\r\nWWW-Authenticate: Basic\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
+    let _may_have_left = client.write_all(answer.as_bytes());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use super::services::{Holder, Lock};
-use crate::harness::etcd::Etcd;
+use crate::harness::etcd::{Etcd, Forwarder, Mode};
 use crate::harness::gate::{program, wait_until};
 use crate::harness::locks::{Database, Kind, PASSWORD};
 use crate::harness::redis::Server;
@@ -53,6 +53,7 @@ pub fn assert_records_runs(lock: &Lock, free: impl FnOnce()) {
             .1
             .ends_with("holder        none\nlast run      none recorded\nlast success  none recorded\n")
     );
+    assert_too_old(lock, "1h", "lacks the right");
     assert_eq!(lock.run(&[], "exit 3 # s3cret-argument").0, 3);
     assert_too_old(lock, "1h", "no success");
 
@@ -106,6 +107,7 @@ fn a_run_is_recorded_before_at_least_is_over_and_never_over_a_later_one() {
     let mut lasting = lock.hold(&["--at-least", "10m"], "true").spawn().unwrap();
     wait_until("the success", || status(&lock, &["--max-age", "1h"]).0 == 0);
     assert_eq!(as_json(&lock)["holder"]["pid"], lasting.id());
+    assert!(status(&lock, &[]).1.contains("its job has ended"));
     lasting.kill().unwrap();
     lasting.wait().unwrap();
     server.client().ask("DEL job");
@@ -115,6 +117,24 @@ fn a_run_is_recorded_before_at_least_is_over_and_never_over_a_later_one() {
     assert_eq!(lock.run(&[], "exit 4").0, 4);
     late.finish();
     assert_eq!(as_json(&lock)["runs"]["last_run"]["exit_code"], 4);
+}
+
+#[test]
+fn a_run_that_ends_during_a_short_outage_is_recorded() {
+    let server = Server::start();
+    let way = Forwarder::before(server.port);
+    let lock = Lock::lasting(way.endpoint().replace("http", "redis") + "/job");
+    let holder = Holder::start(&lock);
+    way.set(Mode::Cut);
+    std::thread::scope(|threads| {
+        threads.spawn(|| {
+            // The length of the outage is the subject.
+            std::thread::sleep(std::time::Duration::from_secs(2));
+            way.set(Mode::Pass);
+        });
+        assert_eq!(holder.finish(), 0);
+    });
+    assert_eq!(status(&lock, &["--max-age", "1h"]).0, 0);
 }
 
 #[test]
@@ -167,10 +187,7 @@ fn databases_record_the_runs_unless_the_user_has_the_rights_for_the_lock_alone()
             Kind::Mysql => format!("CREATE USER job IDENTIFIED BY '{PASSWORD}'"),
         });
         database.sql("GRANT SELECT, INSERT, UPDATE ON fencegate_locks TO job");
-        assert_works_without_record(
-            &Lock::lasting(url("job")),
-            "grant SELECT, INSERT and UPDATE on fencegate_runs",
-        );
+        assert_works_without_record(&Lock::lasting(url("job")), "fencegate_runs TO");
     }
 }
 

@@ -44,7 +44,8 @@ impl Unit {
                 "{UNIT_FILE} has no job yet; leave out --add for the first one"
             ))),
             (false, true) => Err(Failed::wrong(format!(
-                "{UNIT_FILE} is not the package's example, and init overwrites nothing else; add to it with --add, or move it away"
+                "{UNIT_FILE} is not the package's example, and init overwrites nothing else; add to it with --add. \
+                 To begin anew, first apply `fencegate lock-down --undo -c {UNIT_FILE}`, and then move that file away"
             ))),
             (false, false) if process_of(path).is_some() => Err(Failed::now(format!(
                 "a gate runs with {UNIT_FILE}, and has the ports and the marks; stop it first: systemctl stop fencegate"

@@ -40,8 +40,10 @@ enum LineError {
     Nul,
 }
 
-/// Each error comes with the offset of its line.
-fn parse(text: &str) -> (Vec<(String, String)>, Vec<(usize, LineError)>) {
+/// An error, with the offset of its line.
+type PlacedError = (usize, LineError);
+
+fn parse(text: &str) -> (Vec<(String, String)>, Vec<PlacedError>) {
     let mut scanner = Scanner {
         rest: text,
         variables: Vec::new(),

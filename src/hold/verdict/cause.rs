@@ -111,7 +111,8 @@ pub(in crate::hold) enum Gap {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub(in crate::hold) enum Doubt {
     #[error(
-        "the command has sent nothing to {way}; its writes to other addresses are not protected, unless --catch names them"
+        "the command has sent nothing to {way}; its writes to other addresses are not protected, unless --catch names them. \
+         If some runs don't need this store, name it in --may-skip, or may_skip in the job's file"
     )]
     NothingSent { way: String },
     #[error("{way} has caught no connection; {ELSEWHERE}")]

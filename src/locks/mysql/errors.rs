@@ -32,9 +32,7 @@ impl From<Error> for StatementError {
         match error {
             Error::Server(error) if error.code == NO_TABLE => StatementError::MissingTable,
             Error::Server(error) if error.code == BLOCKED => StatementError::Blocked,
-            Error::Server(error)
-                if DENIED.contains(&error.code) && !error.message.contains("fencegate_locks") =>
-            {
+            Error::Server(error) if DENIED.contains(&error.code) => {
                 StatementError::Denied(format!("MySQL refuses: {}", error.message))
             }
             error => StatementError::Other(error.into()),
@@ -50,7 +48,10 @@ pub(super) fn at_login(error: Error, with_tls: bool) -> LoginError {
         }
         // An account that demands TLS is refused like a wrong password.
         Error::Server(error) if [1045, 1698].contains(&error.code) => {
-            let cure = format!("check the user, and the password in {}", SERVICE.password);
+            let cure = format!(
+                "check the user, and the password in {} or in a gate's password_file",
+                SERVICE.password
+            );
             refused(&error.message, &cure)
         }
         Error::Server(error) if error.code == 3159 => refused(&error.message, "allow TLS in the lock's URL"),
@@ -75,6 +76,16 @@ pub(super) fn at_renewal(error: Error) -> Trouble {
     match error {
         Error::Server(error) if !ENDED.contains(&error.code) => Trouble::Away(error.message),
         error => lost(&described(&error)),
+    }
+}
+
+/// The server's words, if the user lacks a right to a table.
+pub(super) fn denial<T>(result: &Result<T, Error>) -> Option<String> {
+    match result {
+        Err(Error::Server(error)) if DENIED.contains(&error.code) => {
+            Some(format!("MySQL refuses: {}", error.message))
+        }
+        _ => None,
     }
 }
 

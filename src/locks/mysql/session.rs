@@ -300,6 +300,12 @@ impl Session {
         if is_blocked(&written) {
             return Ok(None);
         }
+        if let Some(what) = errors::denial(&written) {
+            return Err(Trouble::Refused(format!(
+                "{what}; {}",
+                sql::cure(self, Access::Write).await
+            )));
+        }
         let (_rows, changed) = written?;
         Ok(Some(changed))
     }
@@ -312,7 +318,8 @@ impl Session {
         }
         match made.map_err(Trouble::from) {
             Err(Trouble::Refused(what)) => Err(Trouble::Refused(format!(
-                "{what}; to count the locks' holders a table is needed; as an administrator, run: {TABLE}"
+                "{what}; to count the locks' holders a table is needed; {}",
+                sql::cure(self, Access::Write).await
             ))),
             made => made.map(|_| true),
         }
@@ -378,7 +385,7 @@ const SETTINGS: &str = "autocommit = 1, sql_mode = '', time_zone = '+00:00', sql
 const TRANSACTIONS: &str =
     "COMMIT AND NO CHAIN NO RELEASE; SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ WRITE";
 
-const WORDS: [(&str, &str); 12] = [
+const WORDS: [(&str, &str); 15] = [
     ("{locks}", "fencegate_locks"),
     ("{leases}", "fencegate_leases"),
     ("{runs}", "fencegate_runs"),
@@ -395,7 +402,13 @@ const WORDS: [(&str, &str); 12] = [
     ("{occupant}", "IS_USED_LOCK({name})"),
     ("{unless_there}", "ON DUPLICATE KEY UPDATE name = name"),
     ("{engine}", " ENGINE=InnoDB"),
+    ("{own_user}", OWN_USER),
+    ("{create_locks}", TABLE),
+    ("{open_schema}", ""),
 ];
+/// A user's name may have an `@` itself.
+const OWN_USER: &str = "CONCAT(QUOTE(LEFT(CURRENT_USER(), CHAR_LENGTH(CURRENT_USER()) - LOCATE('@', REVERSE(CURRENT_USER())))), \
+    '@', QUOTE(SUBSTRING_INDEX(CURRENT_USER(), '@', -1)))";
 const IS_WRITABLE: &str = "@@read_only IN ('0', 'OFF')";
 
 const KEEP: &str = "SELECT IS_USED_LOCK({name}) <=> CONNECTION_ID(), {is_writable}";

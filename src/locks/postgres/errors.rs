@@ -25,6 +25,7 @@ impl From<Error> for Trouble {
             "42501" if text.contains("fencegate_locks") => {
                 refused(&text, &format!("as an administrator, run: {GRANT}"))
             }
+            "42501" if text.contains("for schema") => refused(&text, NO_SCHEMA),
             _ => Trouble::Refused(format!("PostgreSQL refuses: {text}")),
         }
     }
@@ -32,7 +33,10 @@ impl From<Error> for Trouble {
 
 pub(super) fn at_login(error: Error) -> LoginError {
     let text = text_of(&error);
-    let check = format!("check the user, and the password in {}", SERVICE.password);
+    let check = format!(
+        "check the user, and the password in {} or in a gate's password_file",
+        SERVICE.password
+    );
     let trouble = match error.code().map(SqlState::code) {
         Some("28P01") => refused(&text, &check),
         Some("28000") => refused(&text, "check the user, and the lines for it in pg_hba.conf"),
@@ -79,4 +83,5 @@ fn refused(text: &str, cure: &str) -> Trouble {
     Trouble::Refused(format!("PostgreSQL refuses: {text}; {cure}"))
 }
 
-pub(super) const GRANT: &str = "GRANT SELECT, INSERT, UPDATE ON fencegate_locks TO PUBLIC";
+const NO_SCHEMA: &str = "it has the tables of this database's locks, so grant the user USAGE on that schema";
+const GRANT: &str = "GRANT SELECT, INSERT, UPDATE ON fencegate_locks TO PUBLIC";

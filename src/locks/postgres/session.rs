@@ -106,7 +106,8 @@ impl Host {
         Ok(Session {
             key: name.parse().unwrap_or_else(|_| facts.get("hash")),
             name: name.to_owned(),
-            schema: None,
+            // A role with a schema of its own would count there, and not see the leases.
+            schema: risks.as_ref().and_then(|risks| risks.get("schema_of_leases")),
             settings: risks.map_or(SessionSettings::Unknown, |risks| self.settings(&risks)),
             host: self.clone(),
             link,
@@ -352,22 +353,18 @@ impl Session {
     /// Counts this session as a holder, and returns its number. `None` if a lease has got the last token, unless that
     /// token is `ended_lease`.
     async fn count(&mut self, ended_lease: u64) -> Result<Option<u64>, Trouble> {
-        let mut counted = self
-            .client()
-            .query_typed_opt(&self.counting(ended_lease), &[])
-            .await;
+        // pgpool can leave a transaction open after an INSERT of the extended protocol, so this uses the simple one.
+        let mut counted = self.send(&self.counting(ended_lease)).await;
         if is(&counted, &[SqlState::UNDEFINED_TABLE]) {
             self.provide_table().await?;
-            counted = self
-                .client()
-                .query_typed_opt(&self.counting(ended_lease), &[])
-                .await;
+            counted = self.send(&self.counting(ended_lease)).await;
         }
-        Ok(counted?.map(|row| {
-            let [number, clock] = [0, 1].map(|at| row.get::<_, i64>(at).unsigned_abs());
+        let counted = counted?;
+        let number = counted.value(0);
+        if let Some((number, clock)) = number.zip(counted.value(1)) {
             sql::warn_if_ahead(number, clock);
-            number
-        }))
+        }
+        Ok(number)
     }
 
     fn counting(&self, ended_lease: u64) -> String {
@@ -419,6 +416,8 @@ const RISKS: &str = "SELECT current_setting('fsync') AS fsync,
     EXISTS (SELECT FROM pg_class WHERE relname = 'fencegate_locks' AND relpersistence = 'u') AS is_unlogged,
     ARRAY (SELECT relnamespace::regnamespace::text FROM pg_class
         WHERE relname = 'fencegate_locks' AND relkind = 'r' ORDER BY 1) AS schemas,
+    (SELECT relnamespace::regnamespace::text FROM pg_class WHERE relname = 'fencegate_leases' AND relkind = 'r'
+        AND relpersistence <> 't' ORDER BY oid LIMIT 1) AS schema_of_leases,
     current_setting('default_transaction_read_only')::bool AND EXISTS (SELECT FROM pg_settings
         WHERE name = 'default_transaction_read_only'
         AND source IN ('global', 'database', 'user', 'database user', 'client')) AS is_read_only_everywhere";

@@ -3,7 +3,7 @@
 use tokio::time::Instant;
 
 use super::statements::Access;
-use super::{Member, Members, Purpose, Session, lease_row, patience};
+use super::{Member, Members, Purpose, Session, cure, lease_row, patience};
 use crate::clients::warnings::warn;
 use crate::locks::holder::Holder;
 use crate::locks::observer::{LockState, Observer};
@@ -62,21 +62,21 @@ impl<M: Member> Observer for Database<M> {
     }
 }
 
-/// The state of the session's own lock.
-pub(super) async fn state(session: &mut impl Session) -> Result<LockState, Trouble> {
+/// The state of the session's own lock. `access` is what the user needs beyond this read.
+pub(super) async fn state(session: &mut impl Session, access: Access) -> Result<LockState, Trouble> {
     let locks = [session.lock().to_owned()];
     let states = within(patience(session), lease_row::states(session, &locks)).await?;
     match states[..] {
         [state @ (LockState::Held(_) | LockState::Free(_))] => Ok(state),
-        _ => Err(Trouble::Refused(
-            "the lock is a lease, and the user may not read its table; grant SELECT on fencegate_leases"
-                .into(),
-        )),
+        _ => Err(Trouble::Refused(format!(
+            "the lock is a lease, and the user may not read its table; {}",
+            cure(session, access).await
+        ))),
     }
 }
 
 pub(super) async fn holder(session: &mut impl Session) -> Result<Option<Number>, Trouble> {
-    Ok(match state(session).await? {
+    Ok(match state(session, Access::Read).await? {
         LockState::Held(number) => Some(number),
         LockState::Free(_) | LockState::Unclear => None,
     })

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::database::{self, Database};
 use super::lease_row::{self, LeaseRow};
-use super::statements::{StatementError, clock};
+use super::statements::{Access, StatementError, clock};
 use super::{Member, Purpose, Session, TRY_MAX, note_write, patience, runs, wait_for_table, warn_if_ahead};
 use crate::base::Moment;
 use crate::base::clock::boot_now;
@@ -46,6 +46,12 @@ impl<M: Member> SqlLease<M> {
             may_hold: false,
             token: 0,
         }
+    }
+
+    async fn state(&mut self) -> Result<LockState, Trouble> {
+        self.database
+            .ask(async |session| database::state(session, Access::Write).await)
+            .await
     }
 
     /// `last` is the last token, whose holder is gone.
@@ -88,7 +94,7 @@ impl<M: Member> LockClient for SqlLease<M> {
         self.release().await?;
         let mut has_waited = false;
         while wait || began.elapsed() < TRY_MAX {
-            let LockState::Free(last) = self.database.ask(database::state).await? else {
+            let LockState::Free(last) = self.state().await? else {
                 if !wait {
                     return Ok(None);
                 }
@@ -137,7 +143,7 @@ impl<M: Member> LockClient for SqlLease<M> {
             let asked_at = within(RENEWAL_MAX, renew(&mut session, &row, self.token)).await?;
             Ok((session, asked_at))
         };
-        let attempts = [open, None, None].map(|open| attempt(open));
+        let attempts = [open, None, None].map(attempt);
         let (session, asked_at) = first_answer(attempts.into(), head_start).await?;
         self.database.session = Some(session);
         Ok(asked_at)

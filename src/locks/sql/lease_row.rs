@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::statements::{Access, StatementError, Table, update_or_insert};
+use super::statements::{Access, StatementError, update_or_insert};
+use super::tables::{LEASES, with_cure};
 use super::{Session, TRY_MAX};
 use crate::clients::warnings::warn;
 use crate::locks::observer::LockState;
@@ -86,7 +87,10 @@ pub(super) async fn count(session: &mut impl Session, last: u64, token: u64) -> 
         ),
         format!("INSERT INTO {{locks}} VALUES ({{key}}, {token}, 0) {{unless_there}}"),
     ];
-    update_or_insert(session, &statements, Access::Write).await
+    match update_or_insert(session, &statements, Access::Write).await {
+        Err(error) => Err(with_cure(error, session, Access::Write).await),
+        counted => counted,
+    }
 }
 
 /// For a session lock that follows a lease: waits for its end, and returns its token. `None` if it is held, and `wait`
@@ -166,15 +170,10 @@ async fn are_held(session: &mut impl Session, leases: &[(&str, u64)]) -> Result<
             Ok(places.filter_map(|place| place.parse().ok()).collect())
         }
         Err(StatementError::MissingTable) => Ok(Vec::new()),
-        Err(error) => Err(LEASES.with_cure(error, session)),
+        Err(error) => Err(with_cure(error, session, Access::Read).await),
     }
 }
 
-const LEASES: Table = Table {
-    name: "fencegate_leases",
-    create: "CREATE TABLE IF NOT EXISTS {leases} ({key_column} {key_type} PRIMARY KEY, token BIGINT NOT NULL, \
-        holder VARCHAR(32) NOT NULL, expires BIGINT NOT NULL){engine}",
-};
 const LAST_TOKEN: &str = "SELECT epoch FROM {locks} WHERE {key_column} = {key}";
 /// How many leases one statement reads.
 const BATCH_MAX: usize = 200;

@@ -16,6 +16,7 @@ mod primary;
 mod runs;
 mod session_lock;
 pub(super) mod statements;
+mod tables;
 
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ pub(super) use self::lease_row::{Counter, after_lease};
 pub(super) use self::primary::Members;
 pub(super) use self::session_lock::SessionLock;
 use self::statements::{Access, Answer, StatementError};
+pub(super) use self::tables::cure;
 use super::obstacle::{Obstacle, Progress};
 use super::servers::PATIENCE;
 use super::{ASK_AGAIN, Taken, Trouble};

@@ -1,7 +1,8 @@
 //! Keeps the record of each lock's runs in the table `fencegate_runs`.
 
 use super::Session;
-use super::statements::{Access, StatementError, Table, clock};
+use super::statements::{Access, StatementError, clock};
+use super::tables::{RUNS, with_cure};
 use crate::locks::RunsError;
 use crate::locks::runs::StoredRuns;
 
@@ -9,7 +10,7 @@ pub(super) async fn load(session: &mut impl Session) -> Result<StoredRuns, RunsE
     let (now, text) = match session.run(LOAD, Access::Read).await {
         Ok(answer) => (answer.value(0).unwrap_or_default(), answer.value(1)),
         Err(StatementError::MissingTable) => (clock(session).await?, None),
-        Err(error) => return Err(RUNS.with_cure(error, session).into()),
+        Err(error) => return Err(with_cure(error, session, Access::Read).await.into()),
     };
     Ok(StoredRuns {
         text,
@@ -30,9 +31,4 @@ pub(super) async fn save<S: Session>(session: &mut S, token: u64, text: &str) ->
     Ok(())
 }
 
-const RUNS: Table = Table {
-    name: "fencegate_runs",
-    create: "CREATE TABLE IF NOT EXISTS {runs} \
-        ({key_column} {key_type} PRIMARY KEY, token BIGINT NOT NULL, runs TEXT NOT NULL){engine}",
-};
 const LOAD: &str = "SELECT {now}, (SELECT runs FROM {runs} WHERE {key_column} = {key})";

@@ -11,6 +11,8 @@
 //! | `{is_writable}` | false on a replica whose read-only mode doesn't stop this account |
 //! | `{unless_there}` | ends an `INSERT` that does nothing if the row exists |
 //! | `{engine}` | ends a `CREATE TABLE` |
+//! | `{own_user}` | the session's account, as a `GRANT` names it |
+//! | `{create_locks}`, `{open_schema}` | the statement that creates `{locks}`, and any that lets `{user}` into its schema |
 
 use std::str::FromStr;
 
@@ -49,49 +51,10 @@ pub(in crate::locks) enum StatementError {
     Other(#[from] Trouble),
 }
 
-/// A table with one row for each lock, which its first writer creates.
-pub(super) struct Table {
-    pub(super) name: &'static str,
-    pub(super) create: &'static str,
-}
-
 impl Answer {
     /// A value of the first row. `None` if it is null, or if there is no row.
-    pub(super) fn value<T: FromStr>(&self, column: usize) -> Option<T> {
+    pub(in crate::locks) fn value<T: FromStr>(&self, column: usize) -> Option<T> {
         self.rows.first()?.get(column)?.as_ref()?.parse().ok()
-    }
-}
-
-impl Table {
-    /// Like [`update_or_insert`], and creates the table if it is missing.
-    pub(super) async fn write(
-        &self,
-        session: &mut impl Session,
-        statements: &[String; 2],
-        access: Access,
-    ) -> Result<bool, StatementError> {
-        let mut written = update_or_insert(session, statements, access).await;
-        if let Err(StatementError::MissingTable) = written {
-            // It also fails if another process creates the table at the same moment.
-            let created = session.run(self.create, access).await;
-            written = update_or_insert(session, statements, access).await;
-            if let (Err(StatementError::MissingTable), Err(error)) = (&written, created) {
-                written = Err(error);
-            }
-        }
-        written.map_err(|error| self.with_cure(error, session))
-    }
-
-    pub(super) fn with_cure(&self, error: StatementError, session: &impl Session) -> StatementError {
-        match error {
-            StatementError::Denied(what) => StatementError::Denied(format!(
-                "{what}; as an administrator, run: {}; then grant SELECT, INSERT and UPDATE on {} to the job's user, \
-                 and SELECT to users that only look",
-                session.fill(self.create, session.lock()),
-                self.name
-            )),
-            other => other,
-        }
     }
 }
 

@@ -34,7 +34,7 @@ impl Draft {
         let value = |text: &str| Yaml::from(text).without_comments();
         let lock = match &self.steps.lock {
             Some(lock) => value(&lock.url),
-            None => "${LOCK_URL}   # set it in the env_file, or write the URL here".into(),
+            None => "${LOCK_URL}   # write the URL here, or set this variable for the job".into(),
         };
         let env_file = match &self.env_file {
             Some(file) => format!("env_file: {}", value(file)),

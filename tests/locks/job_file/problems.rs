@@ -1,5 +1,8 @@
 //! A wrong file starts nothing. Each problem has its line and its cure, and shows no secret.
 
+use std::fs::{Permissions, set_permissions};
+use std::os::unix::fs::PermissionsExt;
+
 use super::{Folder, LOCK, assert_ends};
 use crate::locks::hold::run;
 
@@ -162,7 +165,10 @@ fn flags_alone_must_be_complete_and_fit_together() {
 }
 
 #[test]
-fn a_program_beside_the_file_gets_its_spelling() {
+fn a_program_that_is_there_but_does_not_start_gets_its_cure() {
     let folder = Folder::with(format!("{LOCK}command: [nightly-job]\n")).and("nightly-job", "");
     assert_ends(folder.hold(""), 127, "write ./nightly-job");
+    let folder = folder.and("crlf", "#!/bin/sh\r\ntrue\r\n");
+    set_permissions(folder.0.path().join("crlf"), Permissions::from_mode(0o755)).unwrap();
+    assert_ends(folder.hold("-- ./crlf"), 127, "without CRLF");
 }

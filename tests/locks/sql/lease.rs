@@ -5,7 +5,7 @@ use crate::harness::etcd::{Forwarder, Mode};
 use crate::harness::gate::{RULE, Setup, ask, start_with, wait_until};
 use crate::harness::locks::{Database, Kind, PASSWORD};
 use crate::locks::services::Lock;
-use crate::locks::status::assert_records_runs;
+use crate::locks::status::{assert_records_runs, status};
 
 #[test]
 fn postgresql_keeps_leases() {
@@ -46,7 +46,6 @@ fn assert_keeps_leases(mut database: Database) -> Database {
     assert_a_renewal_finds_each_loss(&database);
     assert_a_silent_connection_is_replaced(&database);
     assert_a_locked_table_is_not_busy(&database);
-    assert_missing_rights_are_named(&database);
     let lock = Lock {
         options: &["--lease"],
         ..Lock::lasting(format!("{}?lock=recorded", url(&database)))
@@ -55,6 +54,7 @@ fn assert_keeps_leases(mut database: Database) -> Database {
         drop(database.sql("UPDATE fencegate_leases SET expires = 0"))
     });
     assert_outlasts_a_restart(&mut database);
+    assert_missing_rights_are_named(&database);
     database
 }
 
@@ -177,9 +177,6 @@ fn assert_missing_rights_are_named(database: &Database) {
     });
     database.sql("GRANT SELECT, INSERT, UPDATE ON fencegate_locks TO job");
     let service = url(database).replace("me@", &format!("job:{PASSWORD}@"));
-    Hold::of(&format!("{service}?lock=new"))
-        .lease()
-        .assert_refused("grant SELECT, INSERT and UPDATE on fencegate_leases");
     let (_stub, gate) = start_with(Setup::rules(RULE).top(&format!(
         "locks: [{{ name: jobs, url: '{service}', lock: job, resource: 'bucket/{{bucket}}' }}]"
     )));
@@ -189,4 +186,36 @@ fn assert_missing_rights_are_named(database: &Database) {
     gate.wait_for_log("whose holder is unknown");
     write().is_ok();
     assert_eq!(holder.finish().0, 0);
+    database.sql("DROP TABLE fencegate_runs");
+    let lock = format!("{service}?lock=new");
+    apply_cure(database, &Hold::of(&lock).lease());
+    assert_eq!(status(&Lock::lasting(lock), &["--max-age", "1h"]).0, 0);
+}
+
+/// The end of the error is all that the administrator has to run.
+fn apply_cure(database: &Database, hold: &Hold) {
+    let (code, said) = hold.spawn(&["--wait", "20s"]).finish();
+    assert_eq!(code, 125, "{said}");
+    database.sql(said.rsplit_once(", run: ").expect(&said).1);
+    hold.number();
+}
+
+#[test]
+fn roles_with_schemas_of_their_own_see_one_lease() {
+    let database = Database::primary(Kind::Postgres);
+    database.sql(&format!(
+        "CREATE USER job PASSWORD '{PASSWORD}'; REVOKE CREATE ON SCHEMA public FROM PUBLIC"
+    ));
+    database.sql("CREATE SCHEMA me AUTHORIZATION me; CREATE SCHEMA job AUTHORIZATION job");
+    let holder = original(&database).lease().ttl("5m").start();
+    let other = format!("{}?lock=job", url(&database).replace("me@", "job@"));
+    Hold::of(&other).assert_refused("USAGE");
+    assert_eq!(status(&Lock::lasting(other.clone()), &[]).0, 1);
+    database.sql("GRANT USAGE ON SCHEMA me TO job; GRANT ALL ON ALL TABLES IN SCHEMA me TO job");
+    Hold::of(&other).assert_busy(Some(holder.number));
+    assert_eq!(holder.finish().0, 0);
+
+    database.sql("DROP SCHEMA me, job CASCADE");
+    apply_cure(&database, &Hold::of(&other));
+    Hold::of(&other).lease().number();
 }

@@ -115,7 +115,7 @@ fn assert_logs_in(database: &Database, pki: &Pki) {
     )
     .number();
     of("secure", "").assert_refused("MYSQL_PWD");
-    of("reader", "").assert_refused("INSERT and UPDATE");
+    of("reader", "").assert_refused("GRANT SELECT, INSERT, UPDATE ON fencegate_locks TO 'reader'");
 }
 
 fn assert_knows_other_programs(database: &Database) {

@@ -41,6 +41,28 @@ fn a_session_lock_is_refused_only_behind_a_pooler_that_shares_sessions() {
     Hold::named(&url(&single)).number();
 }
 
+/// pgpool's raw mode leaves a transaction open after an `INSERT` of the extended protocol.
+#[test]
+fn no_write_of_a_lock_uses_the_extended_protocol() {
+    let options = &[
+        "--log_statement=mod",
+        "--logging_collector=on",
+        "--log_filename=statements",
+    ];
+    let service = Service::postgres_with(options, &[]);
+    let hold = Hold::named(&url(&service));
+    assert!(hold.number() < hold.lease().number());
+    let mut log = String::new();
+    wait_until("the log", || {
+        log = std::fs::read_to_string(service.folder.path().join("data/log/statements")).unwrap();
+        log.contains("SET expires = 0")
+    });
+    assert!(
+        log.contains("statement: INSERT") && !log.contains("execute <unnamed>"),
+        "{log}"
+    );
+}
+
 #[test]
 fn a_lease_and_its_gate_work_behind_a_pooler_and_leave_nothing_in_its_session() {
     let database = Database::primary(Kind::Postgres);

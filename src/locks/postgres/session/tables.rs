@@ -7,9 +7,8 @@ use tokio_postgres::{Error, SimpleQueryMessage};
 use super::Session;
 use crate::clients::postgres::text_of;
 use crate::locks::Trouble;
-use crate::locks::postgres::errors::GRANT;
-use crate::locks::sql::Session as _;
 use crate::locks::sql::statements::{Access, Answer, StatementError, hex};
+use crate::locks::sql::{Session as _, cure};
 
 impl Session {
     /// The schema comes last, because its name may have any text.
@@ -18,12 +17,20 @@ impl Session {
             Ok(key) => format!("'{key}'::bigint"),
             Err(_) => format!("hashtextextended({}, 0)", literal(lock)),
         };
-        let filled = WORDS.iter().fold(statement.to_owned(), |text, (word, meaning)| {
-            text.replace(word, meaning)
-        });
+        let usage = match self.schema {
+            Some(_) => "GRANT USAGE ON SCHEMA {schema_name} TO {user}; ",
+            None => "",
+        };
+        let statement = statement
+            .replace("{create_locks}", CREATE_LOCKS)
+            .replace("{open_schema}", usage);
+        let filled = WORDS
+            .iter()
+            .fold(statement, |text, (word, meaning)| text.replace(word, meaning));
         let prefix = self.schema.as_ref().map(|schema| format!("{schema}."));
         filled
             .replace("{key}", &key)
+            .replace("{schema_name}", self.schema.as_deref().unwrap_or_default())
             .replace("{schema}", &prefix.unwrap_or_default())
     }
 
@@ -35,9 +42,12 @@ impl Session {
             Access::LocalWrite => Some("local"),
         };
         let settings = commit.map(|commit| format!("{SETTINGS}; SET LOCAL synchronous_commit = {commit}; "));
-        let text = settings.unwrap_or_default() + statement;
+        self.send(&(settings.unwrap_or_default() + statement)).await
+    }
+
+    pub(super) async fn send(&self, text: &str) -> Result<Answer, Error> {
         let mut answer = Answer::default();
-        for message in self.client().simple_query(&text).await? {
+        for message in self.client().simple_query(text).await? {
             match message {
                 SimpleQueryMessage::Row(row) => {
                     let values = (0..row.len()).map(|at| row.get(at).map(str::to_owned));
@@ -68,8 +78,8 @@ impl Session {
             }
         }
         Err(Trouble::Refused(format!(
-            "the user may not make the table that counts the locks' holders; as an administrator, run: \
-            CREATE TABLE IF NOT EXISTS {TABLE}; {GRANT}"
+            "the user may not make the table that counts the locks' holders; {}",
+            cure(self, Access::Write).await
         )))
     }
 
@@ -122,7 +132,7 @@ impl Session {
 
     /// It is no error if the user may not do that.
     async fn make_table(&self, prefix: &str) -> Result<(), Error> {
-        let statement = format!("CREATE TABLE IF NOT EXISTS {prefix}{TABLE}");
+        let statement = CREATE_LOCKS.replace("{locks}", &format!("{prefix}fencegate_locks"));
         match self.transact(&statement, Access::Write).await {
             Err(error) if !error.code().is_some_and(|code| NOT_MADE.contains(code)) => Err(error),
             _ => Ok(()),
@@ -135,7 +145,7 @@ impl From<Error> for StatementError {
         match error.code() {
             Some(&SqlState::UNDEFINED_TABLE) => StatementError::MissingTable,
             Some(&SqlState::LOCK_NOT_AVAILABLE) => StatementError::Blocked,
-            Some(&SqlState::INSUFFICIENT_PRIVILEGE) if !text_of(&error).contains("fencegate_locks") => {
+            Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
                 StatementError::Denied(format!("PostgreSQL refuses: {}", text_of(&error)))
             }
             _ => StatementError::Other(error.into()),
@@ -147,7 +157,7 @@ pub(super) fn literal(text: &str) -> String {
     format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex(text))
 }
 
-const WORDS: [(&str, &str); 11] = [
+const WORDS: [(&str, &str); 12] = [
     ("{locks}", "{schema}fencegate_locks"),
     ("{leases}", "{schema}fencegate_leases"),
     ("{runs}", "{schema}fencegate_runs"),
@@ -162,6 +172,7 @@ const WORDS: [(&str, &str); 11] = [
     ("{is_writable}", "TRUE"),
     ("{unless_there}", "ON CONFLICT DO NOTHING"),
     ("{engine}", ""),
+    ("{own_user}", "quote_ident(current_user)"),
 ];
 const OCCUPANT: &str =
     "(SELECT min(pid) FROM pg_locks WHERE locktype = 'advisory' AND granted AND objsubid = 1
@@ -171,7 +182,7 @@ const OCCUPANT: &str =
 const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL lock_timeout = '1s'; \
     SET LOCAL statement_timeout = 0";
 
-const TABLE: &str = "fencegate_locks (lock bigint PRIMARY KEY, epoch bigint NOT NULL, pid integer NOT NULL)";
+const CREATE_LOCKS: &str = "CREATE TABLE IF NOT EXISTS {locks} (lock bigint PRIMARY KEY, epoch bigint NOT NULL, pid integer NOT NULL)";
 /// Another holder has made the table at the same moment, or the user may not make it there.
 const NOT_MADE: [SqlState; 5] = [
     SqlState::UNIQUE_VIOLATION,

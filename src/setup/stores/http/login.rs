@@ -68,6 +68,13 @@ pub(super) fn is_taken_by(listener: &Listener, folders: &[Location<'_>]) -> bool
 /// Why the gate can't check the login for this folder.
 async fn obstacle(draft: &mut Draft, folder: &Location<'_>) -> io::Result<Option<String>> {
     let Login::Password { user, password } = &folder.login else {
+        // A second run could not replace the service's configuration, which would check no login.
+        if draft.wishes.is_for_unit && folder.anonymous.status() == 401 && folder.url.login().user.is_some() {
+            return Err(io::Error::other(format!(
+                "the store asks for a login, and init has found no password; put it into {PASSWORD}. If the job logs in \
+                 without one, leave the user out of the URL"
+            )));
+        }
         return Ok(Some(format!("init has found none in the URL or in {PASSWORD}")));
     };
     if user.is_none() && expires(password) {
