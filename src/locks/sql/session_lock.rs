@@ -28,6 +28,8 @@ enum State {
     /// The client has given up its wait.
     GaveUp,
     Holds,
+    /// The session that had the lock has ended, and a new one may have taken its place.
+    Cut,
 }
 
 impl<M: Member> SessionLock<M> {
@@ -45,9 +47,9 @@ impl<M: Member> SessionLock<M> {
     ) -> Result<T, E> {
         match (self.state, &mut self.database.session) {
             (State::Holds, Some(session)) if !session.is_cut() => return request(session).await,
-            (State::Holds, _) => self.state = State::Idle,
+            (State::Holds, _) => self.state = State::Cut,
             (State::Asks, _) => LockClient::release(self).await?,
-            (State::Idle | State::GaveUp, _) => {}
+            (State::Idle | State::GaveUp | State::Cut, _) => {}
         }
         self.database.ask(request).await
     }
@@ -96,7 +98,7 @@ impl<M: Member> LockClient for SessionLock<M> {
     }
 
     fn is_cut(&self) -> bool {
-        self.holding_session().is_some_and(Session::is_cut)
+        self.state == State::Cut || self.holding_session().is_some_and(Session::is_cut)
     }
 
     async fn until_cut(&self) {
@@ -108,7 +110,11 @@ impl<M: Member> LockClient for SessionLock<M> {
 
     async fn release(&mut self) -> Result<(), Trouble> {
         let state = self.state;
-        let Some(mut session) = self.database.session.take_if(|_| state != State::Idle) else {
+        let Some(mut session) = self
+            .database
+            .session
+            .take_if(|_| !matches!(state, State::Idle | State::Cut))
+        else {
             return Ok(());
         };
         if state == State::Asks {
