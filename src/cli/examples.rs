@@ -38,7 +38,7 @@ fencegate hold --strict --exact --lock etcd://locks:2379 --name nightly --via DA
 fencegate hold --try --lock redis://locks --name backup --no-via -- ./backup
 fencegate status -f /srv/nightly/nightly.yaml --max-age 26h
 fencegate status --lock redis://locks --name backup
-fencegate init --service --strict --name nightly --jobs job1,job2 postgres://job@db/app
+fencegate init --service --name nightly --jobs 10.0.0.11,10.0.0.12 postgres://job@db/app
 fencegate init --add --name billing --jobs 10.0.0.13 http://store:9000/reports/billing
 fencegate serve -c /etc/fencegate/fencegate.yaml
 fencegate traffic

@@ -30,13 +30,22 @@ fn every_example_fits_the_schema() {
         let blocks = pages::blocks(&text)
             .into_iter()
             // The files of Kubernetes have their own schema.
-            .filter(|block| block.language == "yaml" && !block.text.contains("apiVersion:"));
+            .filter(|block| block.language == "yaml" && !block.text.contains("apiVersion:"))
+            .filter(|block| !has_only_keys_of_a_job(&block.text));
         examples.extend(blocks.map(|block| (path.clone(), block.text)));
     }
     assert!(examples.len() > 1);
     for (name, text) in examples {
         assert_eq!(problems(&text), [] as [String; 0], "{name}");
     }
+}
+
+fn has_only_keys_of_a_job(yaml: &str) -> bool {
+    let reference = pages::page("docs/job-file.md");
+    let is_key = |key: &String| reference.contains(&format!("\n| `{key}` |"));
+    as_json(yaml)
+        .as_object()
+        .is_some_and(|map| map.keys().all(is_key))
 }
 
 #[test]

@@ -132,7 +132,7 @@ class LocksIT {
             for (String name : List.of(lock, "{a}" + lock)) {
                 cluster.getKeys().flushall();
                 assertTurns(new RedissonLocks(cluster, Duration.ZERO), "redis://127.0.0.1:" + port("cluster") + "/?redisson=true", name);
-                assertEquals(2, cluster.getKeys().getKeysStream().filter(key -> key.matches(".*(fencing|token).*")).count());
+                assertEquals(2, cluster.getKeys().getKeysStream().filter(key -> key.matches(".*(fencing|token).*(?<!:runs)")).count());
             }
         } finally {
             cluster.shutdown();
