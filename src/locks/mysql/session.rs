@@ -16,15 +16,15 @@ use super::errors::{self, is_blocked, lacks_table};
 use super::facts::{Facts, STATUS, VARIABLES};
 use super::login::Login;
 use super::settings::{Place, Settings};
-use crate::base::Moment;
 use crate::base::clock::boot_now;
+use crate::base::{Moment, hex};
 use crate::clients::ConnectionEnd;
 use crate::clients::versions::ServerVersion;
 use crate::clients::warnings::{warn, warn_if_old};
 use crate::locks::observer::{LockState, replica};
 use crate::locks::obstacle::{Obstacle, Progress};
 use crate::locks::servers::within;
-use crate::locks::sql::statements::{Access, Answer, StatementError, hex};
+use crate::locks::sql::statements::{Access, Answer, StatementError};
 use crate::locks::sql::{self, About, Counter, LOGIN_MAX, Member, Purpose, Role, loses_numbers, lost};
 use crate::locks::{Number, Taken, Trouble};
 
@@ -239,7 +239,7 @@ impl sql::Session for Session {
     }
 
     fn literal(text: &str) -> String {
-        format!("X'{}'", hex(text))
+        format!("X'{}'", hex(text.as_bytes()))
     }
 
     async fn run(&mut self, statement: &str, _access: Access) -> Result<Answer, StatementError> {
@@ -329,9 +329,14 @@ impl Session {
         self.with(statement, &self.name)
     }
 
-    /// Fills in the name of a lock, and the words of the shared statements.
+    /// Fills in the name of a lock, and the words of the shared statements. In hex digits the name needs no escapes,
+    /// whatever the character set is.
     fn with(&self, statement: &str, lock: &str) -> String {
-        let name = format!("CONVERT(CONVERT(X'{}' {}", hex(lock), self.facts.conversion());
+        let name = format!(
+            "CONVERT(CONVERT(X'{}' {}",
+            hex(lock.as_bytes()),
+            self.facts.conversion()
+        );
         let statement = WORDS.iter().fold(statement.to_owned(), |text, (word, meaning)| {
             text.replace(word, meaning)
         });

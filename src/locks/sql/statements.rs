@@ -79,11 +79,6 @@ pub(super) async fn clock(session: &mut impl Session) -> Result<u64, StatementEr
     Ok(now.ok_or_else(|| Trouble::Away("the server tells no time".into()))?)
 }
 
-/// In hex digits, a text needs no escapes, whatever the character set is.
-pub(in crate::locks) fn hex(text: &str) -> String {
-    text.bytes().map(|byte| format!("{byte:02X}")).collect()
-}
-
 impl From<StatementError> for Trouble {
     fn from(error: StatementError) -> Trouble {
         match error {

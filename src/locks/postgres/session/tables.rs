@@ -5,9 +5,10 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::{Error, SimpleQueryMessage};
 
 use super::Session;
+use crate::base::hex;
 use crate::clients::postgres::text_of;
 use crate::locks::Trouble;
-use crate::locks::sql::statements::{Access, Answer, StatementError, hex};
+use crate::locks::sql::statements::{Access, Answer, StatementError};
 use crate::locks::sql::{Session as _, cure};
 
 impl Session {
@@ -153,8 +154,9 @@ impl From<Error> for StatementError {
     }
 }
 
+/// In hex digits, a text needs no escapes.
 pub(super) fn literal(text: &str) -> String {
-    format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex(text))
+    format!("convert_from(decode('{}', 'hex'), 'UTF8')", hex(text.as_bytes()))
 }
 
 const WORDS: [(&str, &str); 12] = [
