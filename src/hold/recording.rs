@@ -25,8 +25,8 @@ impl Recording {
         recording
     }
 
-    /// It tries again for a while, because monitoring would take a missing success for a failure. It breaks if
-    /// a signal has ended that wait.
+    /// Records the end. It retries during an outage, because monitoring would take a missing success for a failure.
+    /// Returns `Break` if a signal has ended the retries.
     pub(super) async fn end(
         mut self,
         holding: &mut Holding,
@@ -51,7 +51,7 @@ impl Recording {
             }
         };
         let interrupted = async {
-            // A signal must not cost the record that a healthy service writes in a moment.
+            // A signal ends only the retries, and not the first try.
             sleep(RECORD_MAX).await;
             signals.ending().await
         };

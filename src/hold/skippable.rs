@@ -18,7 +18,7 @@ pub(super) fn ways(names: &[String], vias: &[Via], catches: &[Catch]) -> Result<
     names.iter().map(way).collect()
 }
 
-/// Of a list of addresses, the first one tells its `--catch`.
+/// If the name is a list of addresses, its first address selects the `--catch`.
 fn catch_with(list: &str, catches: &[Catch]) -> Option<usize> {
     let address = Addresses::read(list.split(',').next()?)?;
     catches

@@ -1,4 +1,4 @@
-//! The part of `hold` for `fencegate status`: what the services say about a job's locks. And a holder, as text.
+//! Reads the status of a job's locks for `fencegate status`, and describes a holder for messages.
 
 use std::time::Duration;
 

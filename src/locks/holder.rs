@@ -20,7 +20,7 @@ pub(crate) struct Holder {
     pub(crate) seems_abandoned: bool,
 }
 
-/// A process of `hold`. The host's name is a text of that host, so it needs escaping.
+/// A process of `hold`. Another machine has written the host's name, so escape it before you show it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(crate) struct Process {
     pub(crate) host: String,

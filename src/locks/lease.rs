@@ -53,7 +53,8 @@ impl Lease {
         let lease = Lease {
             ttl,
             grace: grace.unwrap_or(ttl / 3),
-            // After 5 s without packets, TCP needs up to 6.6 s to deliver a renewal. The default ttl leaves that time.
+            // TCP backs off during an outage, so a renewal arrives some time after its end. With the default ttl, this
+            // pause leaves enough time for 5 s without packets.
             pause: (ttl / 8).max(PAUSE_MIN).min(ttl / 3),
             asked_at: Moment(0),
             command: None,

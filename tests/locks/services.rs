@@ -162,7 +162,8 @@ pub fn assert_excludes_and_counts(lock: &Lock) {
     let (code, printed) = lock.run(&["--wait", "7s"], "true");
     let names_it = |line: &str| line.contains("waiting, because") && line.contains(&process(holder.pid()));
     assert!(code == 75 && printed.lines().any(names_it), "{printed}");
-    // A lock with the short ttl is still held after this only if `hold` has renewed it.
+    // A lock with the short ttl is still held after this only if `hold` has renewed it. The wait above has
+    // taken the first seven seconds.
     std::thread::sleep(LONGER_THAN_SHORT_TTL - Duration::from_secs(7));
     assert_eq!(lock.run(&["--try"], "true").0, 75);
     // A waiting client gets the lock as soon as it is free, with a higher number.

@@ -64,7 +64,7 @@ impl JobKey {
         format!("--{}", self.flag.get_long().unwrap_or_default())
     }
 
-    /// The flag without its ties to other flags, for which a job's file may have the keys.
+    /// The flag without clap's requirements and conflicts, because the job's file may have the other keys.
     pub(super) fn unrelated_flag(&self) -> Arg {
         let flag = self.flag.clone().required(false).required_unless_present(Reset);
         flag.requires(Reset).conflicts_with(Reset)

@@ -98,7 +98,7 @@ fn for_hold(setting: &Setting) -> Option<String> {
     check(setting.text()).err().map(|stop| stop.to_string())
 }
 
-/// A name belongs to the URL before it. But the keys at the top have no order, and none towards the flags.
+/// A name belongs to the URL before it. But the order of the top-level keys means nothing, also relative to the flags.
 fn of_names(file: &mut JobFile, settings: &[Setting]) {
     let urls = Vec::from_iter(settings.iter().filter(|one| one.key.is_service()));
     if let [first, _, ..] = urls[..]

@@ -36,7 +36,7 @@ impl Setting {
         self.key.name == name
     }
 
-    /// Only a path or a word of the command can be no text.
+    /// Empty if the value is not UTF-8. That can happen only for a path, or for a word of the command.
     pub(super) fn text(&self) -> &str {
         self.value.to_str().unwrap_or_default()
     }

@@ -29,7 +29,8 @@ pub(super) async fn shares_sessions(
                 Ok(Err(_)) | Err(_) => second = None,
             }
         }
-        // Twice, because a pool of two sessions that takes turns would fit the turns of two connections.
+        // With only one request here, a round-robin pool of two sessions would give each connection the same session
+        // in every round.
         if session_of(own).await? != session || session_of(own).await? != session {
             return Ok(true);
         }

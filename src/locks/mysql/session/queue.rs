@@ -111,8 +111,10 @@ impl Session {
         Ok(())
     }
 
-    /// Whether that connection still writes its number, or the record of its run. A commit that waits for a replica keeps the lock even after
-    /// its client has gone. Without the right PROCESS, an account sees only its own connections.
+    /// Whether that connection still writes its number, or the record of its run. A commit that waits for a replica
+    /// keeps the lock even after its client has gone.
+    ///
+    /// Without the right PROCESS, an account sees only its own connections.
     async fn is_counting(&mut self, connection: u64) -> Result<bool, Trouble> {
         let statement = format!("{COUNTING} AND id = {connection}");
         match self.link.query(statement).await {
