@@ -20,6 +20,7 @@ mod idle;
 mod own_login;
 mod pool;
 mod probe;
+pub(crate) mod queued;
 mod reachability;
 mod route;
 mod silence;
@@ -29,8 +30,6 @@ mod writable;
 use std::future::poll_fn;
 use std::io;
 use std::time::{Duration, Instant};
-
-use smallvec::SmallVec;
 
 pub(crate) use self::address::{Lookout, RecordedAddress, Visit};
 pub(crate) use self::asking::{Member, PollError, PollTimes, Polled, keep_asking};
@@ -86,10 +85,6 @@ pub struct QueuedRequest<'k> {
     /// The position behind its last byte; `u64::MAX` while that is not known.
     pub ends: u64,
 }
-
-/// How many bytes of queued requests are written at once. Each request among them commits, and may then have
-/// to be in doubt.
-const QUEUED_BYTES_MAX: usize = 64 * 1024;
 
 /// After this time a connection is replaced, also if it is always busy: the backend's name may lead elsewhere
 /// by now, or its certificate may have been replaced.
@@ -215,50 +210,8 @@ impl Conn {
         requests: impl Iterator<Item = &'r mut QueuedRequest<'k>>,
         outbox: &mut Buf,
     ) -> Sent {
-        if outbox.is_empty() {
-            return Sent::All;
-        }
-        let sealed = self.stream.sealed();
-        let mut len = match sealed {
-            0 => outbox.len().min(QUEUED_BYTES_MAX),
-            sealed => sealed,
-        };
-        let mut committed: SmallVec<[&mut QueuedRequest<'k>; 16]> = SmallVec::new();
-        for request in requests {
-            if request.ends > self.sent + len as u64 {
-                break;
-            }
-            match request.flight.commit() {
-                Ok(()) => committed.push(request),
-                Err(cut) if sealed > 0 || request.begins <= self.sent => {
-                    committed
-                        .into_iter()
-                        .for_each(|request| request.flight.uncommit());
-                    return Sent::Cut(cut);
-                }
-                Err(_later) => {
-                    len = usize::try_from(request.begins - self.sent).map_or(len, |before| before.min(len));
-                    break;
-                }
-            }
-        }
-        if sealed == 0 && !committed.is_empty() {
-            // With several TLS records, the backend could get a request whose commit is taken back below.
-            len = self.stream.exact_len(len);
-        }
-        self.pace(committed.iter().any(|request| request.flight.is_leased_write()));
-        let result = self.stream.try_write(&outbox.filled()[..len]);
-        self.note_write();
-        if let Ok(taken) = result {
-            outbox.consume(taken);
-            self.sent += taken as u64;
-        }
-        for request in committed {
-            if request.ends > self.sent {
-                request.flight.uncommit();
-            }
-        }
-        Sent::of(result, outbox.is_empty())
+        let requests = requests.map(|request| (&mut request.flight, request.begins..request.ends));
+        self.send_in_order(requests, outbox)
     }
 
     /// Decides whether the next write may leave bytes in the kernel for which the backend has no room yet. That

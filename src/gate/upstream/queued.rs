@@ -1,0 +1,142 @@
+//! Sends requests that stand behind each other in one outbox. Each has its own commit point: see [`Conn::send_queued`].
+//!
+//! The socket and the flights are behind traits, so that the simulation of a Redis session runs this very code.
+
+use std::io;
+use std::ops::Range;
+
+use smallvec::SmallVec;
+
+use super::{Conn, Sent};
+use crate::base::Buf;
+use crate::marks::keeper::{Cut, Flight};
+
+/// The methods of a [`Flight`] for its commit point.
+pub(crate) trait Commit {
+    fn commit(&mut self) -> Result<(), Cut>;
+    fn uncommit(&mut self);
+    fn is_leased_write(&self) -> bool;
+}
+
+/// The sending side of a connection.
+pub(crate) trait Socket {
+    /// How many bytes it has taken in all.
+    fn sent(&self) -> u64;
+    /// See [`crate::net::Stream::sealed`].
+    fn sealed(&self) -> usize;
+    /// See [`crate::net::Stream::exact_len`].
+    fn exact_len(&self, len: usize) -> usize;
+    /// Makes one system call.
+    fn write(&mut self, bytes: &[u8], commits_leased_write: bool) -> io::Result<usize>;
+}
+
+/// Each request comes with its flight, and with its place among all bytes for the socket.
+#[inline]
+pub(crate) fn send<'r, F: Commit + 'r>(
+    socket: &mut impl Socket,
+    requests: impl Iterator<Item = (&'r mut F, Range<u64>)>,
+    outbox: &mut Buf,
+) -> Sent {
+    if outbox.is_empty() {
+        return Sent::All;
+    }
+    let sent = socket.sent();
+    let sealed = socket.sealed();
+    let mut len = match sealed {
+        0 => outbox.len().min(BYTES_MAX),
+        sealed => sealed,
+    };
+    let mut committed: SmallVec<[(&mut F, u64); 16]> = SmallVec::new();
+    let mut commits_leased_write = false;
+    for (flight, place) in requests {
+        if place.end > sent + len as u64 {
+            break;
+        }
+        match flight.commit() {
+            Ok(()) => {
+                commits_leased_write |= flight.is_leased_write();
+                committed.push((flight, place.end));
+            }
+            Err(cut) if sealed > 0 || place.start <= sent => {
+                committed.into_iter().for_each(|(flight, _)| flight.uncommit());
+                return Sent::Cut(cut);
+            }
+            Err(_later) => {
+                len = usize::try_from(place.start - sent).map_or(len, |before| before.min(len));
+                break;
+            }
+        }
+    }
+    if sealed == 0 && !committed.is_empty() {
+        // With several TLS records, the backend could get a request whose commit is taken back below.
+        len = socket.exact_len(len);
+    }
+    let result = socket.write(&outbox.filled()[..len], commits_leased_write);
+    if let Ok(taken) = result {
+        outbox.consume(taken);
+    }
+    while let Some((flight, ends)) = committed.pop()
+        && ends > socket.sent()
+    {
+        flight.uncommit();
+    }
+    Sent::of(result, outbox.is_empty())
+}
+
+impl Conn {
+    /// [`Conn::send_queued`] for requests in any form.
+    #[inline]
+    pub(crate) fn send_in_order<'r, 'k: 'r>(
+        &mut self,
+        requests: impl Iterator<Item = (&'r mut Flight<'k>, Range<u64>)>,
+        outbox: &mut Buf,
+    ) -> Sent {
+        send(&mut ConnSocket(self), requests, outbox)
+    }
+}
+
+/// It is private, because it writes without a flight.
+struct ConnSocket<'c>(&'c mut Conn);
+
+impl Socket for ConnSocket<'_> {
+    fn sent(&self) -> u64 {
+        self.0.sent
+    }
+
+    fn sealed(&self) -> usize {
+        self.0.stream.sealed()
+    }
+
+    fn exact_len(&self, len: usize) -> usize {
+        self.0.stream.exact_len(len)
+    }
+
+    #[inline]
+    fn write(&mut self, bytes: &[u8], commits_leased_write: bool) -> io::Result<usize> {
+        let conn = &mut *self.0;
+        conn.pace(commits_leased_write);
+        let result = conn.stream.try_write(bytes);
+        conn.note_write();
+        result.inspect(|taken| conn.sent += *taken as u64)
+    }
+}
+
+impl Commit for Flight<'_> {
+    #[inline]
+    fn commit(&mut self) -> Result<(), Cut> {
+        Flight::commit(self)
+    }
+
+    #[inline]
+    fn uncommit(&mut self) {
+        Flight::uncommit(self);
+    }
+
+    #[inline]
+    fn is_leased_write(&self) -> bool {
+        Flight::is_leased_write(self)
+    }
+}
+
+/// How many bytes are written at once. Each request among them commits, and may then have to be in doubt.
+const BYTES_MAX: usize = 64 * 1024;
