@@ -62,11 +62,6 @@ impl Warnings {
         }
     }
 
-    /// Whether [`Warnings::sample`] would examine a write now.
-    pub(crate) fn wants_sample(&self) -> bool {
-        self.sampled_until.load(Ordering::Relaxed) < self.began.elapsed().as_secs() + BURST
-    }
-
     /// Examines the first writes of a burst, and then one a second.
     pub(crate) fn sample(&self, examine: impl FnOnce() -> Miss) -> Uncompared {
         let now = self.began.elapsed().as_secs();
@@ -77,14 +72,9 @@ impl Warnings {
         Uncompared(taken.is_ok().then(|| Box::new(examine())))
     }
 
-    /// Counts a write that has passed, without a look at it.
-    pub(crate) fn count_uncompared(&self) {
-        self.uncompared_writes.inc();
-    }
-
     /// Counts a write that has passed, and warns of it if it was examined.
     pub(crate) fn passed(&self, write: Uncompared, client: IpAddr) {
-        self.count_uncompared();
+        self.uncompared_writes.inc();
         if let Some(miss) = write.0 {
             self.warn(UNCOMPARED, *miss, client);
         }

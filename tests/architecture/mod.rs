@@ -16,13 +16,14 @@ use self::paths::{as_written, children, is_within, mentioned, module_of};
 const LINES_MAX: usize = 500;
 
 /// Modules without side effects: they get the time as an argument, and return what the caller has to do.
-const PURE: [&str; 7] = [
+const PURE: [&str; 8] = [
     "decide/crew/",
     "decide/fence/",
     "decide/owner/",
     "decide/resource/",
     "decide/rules/",
     "hold/verdict/",
+    "protocols/redis/session/machine/",
     "wire/",
 ];
 
@@ -222,6 +223,12 @@ fn old_paths(path: &str, code: &str, old: &[&str]) -> Vec<String> {
 }
 
 fn impurities(path: &str, code: &str) -> Vec<String> {
+    // The name of a method may begin with `await`.
+    let goes_on = |rest: &str| rest.starts_with(|next: char| next.is_alphanumeric() || next == '_');
+    let has = |word: &str| {
+        let mut rests = code.match_indices(word).map(|(at, _)| &code[at + word.len()..]);
+        rests.any(|rest| word != ".await" || !goes_on(rest))
+    };
     [
         ".await",
         "async ",
@@ -231,7 +238,7 @@ fn impurities(path: &str, code: &str) -> Vec<String> {
         "prometheus_client::",
     ]
     .into_iter()
-    .filter(|word| code.contains(word))
+    .filter(|word| has(word))
     .map(|word| format!("{path} belongs to a pure module, but contains `{word}`"))
     .collect()
 }

@@ -32,16 +32,3 @@ pub(crate) fn enter_open<'k>(
         Verdict::Observe | Verdict::Refuse(_) => None,
     }
 }
-
-/// As [`super::observe`], for a request that has only one observer. With `false`, nothing was counted, because
-/// enforcing would refuse the request or there are several observers.
-pub(crate) fn observe_open(keeper: &Keeper, claims: &Claims, decisions: &Decisions) -> bool {
-    let mut observers = claims.observers();
-    if observers.next().is_none_or(|first| first.objection.is_some()) || observers.next().is_some() {
-        return false;
-    }
-    let asks = asks_of(claims);
-    let seen = keeper.observe(&asks);
-    seen.inspect(|_| Ask::count_observed(&asks, seen, decisions))
-        .is_ok()
-}

@@ -21,6 +21,14 @@ pub enum Keys {
 }
 
 impl Keys {
+    /// The keys of a whole command, if its entry in the table tells them.
+    pub fn told_by(entry: &Command, words: &[&[u8]]) -> Option<Keys> {
+        match entry.touched(words, words.len()) {
+            Touched::Keys(places) => Some(Keys::At(places)),
+            Touched::Unclear | Touched::Later => None,
+        }
+    }
+
     /// Whether no key is known.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -74,7 +82,7 @@ pub async fn ask_for_keys(control: &Control, words: &[&[u8]]) -> Result<Keys, Co
     };
     match command.touched(words, words.len()) {
         Touched::Keys(places) => Ok(Keys::At(places)),
-        // A name alone has no keys, and Redis 7.0 takes no question about it.
+        // A name alone has no keys, and Redis 7.0 refuses `COMMAND GETKEYS` for it.
         _ if words.len() == 1 => Ok(Keys::Unknown),
         _ if command.flags.movable || !command.specs.is_empty() => {
             ask_for_movable_keys(control, command, words).await

@@ -1,7 +1,7 @@
 //! The Redis gate. Each client has a connection of its own to the server, because a connection has a state:
 //! its database, its user, a transaction, subscriptions.
 //!
-//! [`session::Session`] serves a client. It finds a command's keys by the server's own command table, matches
+//! `session/` serves a client. It finds a command's keys by the server's own command table, matches
 //! the rules, compares the tokens, sends the command, and settles it with its reply. Commands and replies
 //! keep their order, and a refusal takes the place of the reply.
 
@@ -31,24 +31,21 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use smallvec::SmallVec;
 use tokio::net::TcpStream;
 
 use self::control::Control;
 use self::controls::Controls;
 pub use self::credentials::User;
-use self::session::{Connection, Env, Resource, Session};
+use self::session::{Connection, Env, Shell};
 pub use self::settings::{RedisKeys, Settings};
 use crate::base::{ClientCert, Idle};
 use crate::config::{Configured, Credentials, Listener, Reader};
 use crate::decide::proof::{Case, Finding};
 use crate::decide::rules::Sender;
 use crate::decide::rules::redis::RedisRules;
-use crate::decide::rules::verdict::Claims;
 use crate::gate::upstream::{Amiss, Guide, OwnLogin, Pool, Route, Search};
 use crate::gate::{self, Asked, CurrentGate, Protocol};
 use crate::net::Watched;
-use crate::observe::Decision;
 
 /// RESP, the protocol of Redis.
 #[derive(Debug)]
@@ -117,7 +114,7 @@ impl Protocol for Redis {
             let mut replacing = pin!(serving.replacing());
             let _not_yet = poll_fn(|cx| Poll::Ready(replacing.as_mut().poll(cx))).await;
             if serving.gate.listener.behaviour.disconnects_in_outages {
-                // The same for a stop: see `Env::rest`.
+                // The same for a stop: see `Shell::rest`.
                 let _not_yet = poll_fn(|cx| Poll::Ready(closing.as_mut().poll(cx))).await;
             }
             let env = Env {
@@ -128,7 +125,7 @@ impl Protocol for Redis {
                 peer: &peer,
                 idle: &idle,
             };
-            let mut session = Session::new(env, connection);
+            let mut session = Shell::new(env, connection);
             let keeps_server = serving
                 .gate
                 .listener
@@ -207,33 +204,6 @@ impl Protocol for Redis {
 }
 
 impl Gate {
-    /// Counts a command that goes through without a comparison.
-    fn count_free(&self, claims: &Claims) {
-        self.decisions(claims.rule()).count(Decision::Passed);
-        if claims.writes_unmatched() {
-            self.decisions(None).count_unfenced();
-        }
-    }
-
-    /// Counts a command that is let through: as a decision of the first of its rules, and as unfenced
-    /// for each rule whose token it lacks.
-    fn count_through(&self, resources: &[Resource], raised: bool) {
-        let decision = match (raised, resources.iter().any(Resource::has_token)) {
-            (true, _) => Decision::Raised,
-            (false, true) => Decision::Admitted,
-            (false, false) => Decision::Passed,
-        };
-        self.decisions(resources.iter().map(Resource::rule).min())
-            .count(decision);
-        let mut lacking = SmallVec::<[usize; 4]>::new();
-        for resource in resources.iter().filter(|resource| !resource.has_token()) {
-            if !lacking.contains(&resource.rule()) {
-                lacking.push(resource.rule());
-                self.decisions(Some(resource.rule())).count_unfenced();
-            }
-        }
-    }
-
     fn rule_name(&self, rule: usize) -> &str {
         &self.settings.rules.rules[rule].name
     }
@@ -256,7 +226,7 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Core {
     pool: Pool,
-    /// See `session/room.rs`.
+    /// See `session/shell/spare.rs`.
     spare: Pool,
     controls: Controls,
 }

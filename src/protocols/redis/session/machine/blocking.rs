@@ -1,0 +1,226 @@
+//! Ends a blocking command that would delay a raise, a reload or a stop. The shell sends `CLIENT UNBLOCK` for it.
+//!
+//! The error of `CLIENT UNBLOCK` doesn't prove that a command has ended. Redis 6.2 and 7.0 also give it, once for each
+//! `CLIENT UNBLOCK`, to a command that waits for the end of `CLIENT PAUSE` or `FAILOVER`. They run that command later,
+//! and then it gets its real reply. So the gate sends a *probe* behind the command, and waits for either reply.
+//!
+//! Workers of queues exit after an error, so a blocking pop without a token goes on waiting while a new holder comes.
+//! A raise unblocks the pop like any older write. Once it is proven that the pop has taken nothing, it goes
+//! back among the client's commands with the rest of its timeout, and is judged like a new one. A holder's pop does the
+//! same after a rename, because the reload waits for all writes under the old names.
+
+use std::time::{Duration, Instant};
+
+use super::command::{Command, Need, Next, Stage};
+use super::context::{Context, Notice};
+use super::input::Presence;
+use super::pending::{Blocked, BlockedStage, PendingReply, ReplyKind};
+use super::permit::Permit;
+use super::reader::UNBLOCKED;
+use super::server::{ClientId, Link};
+use super::{End, Machine, RULES_CHANGED, Stop};
+use crate::base::Reason;
+use crate::protocols::redis::error_reply::ErrorReply;
+use crate::wire::resp::Frame;
+use crate::wire::resp::addresses::Piece;
+
+impl<C: Context> Machine<'_, C> {
+    // ---- when the client has to give way
+
+    /// A fence has shut for one of [`Machine::flights_to_watch`].
+    pub fn on_fence_shut(&mut self, now: Instant) {
+        self.now = now;
+        if !self.cut_if_stale() {
+            self.give_way(Notice::DelaysHolder);
+        }
+    }
+
+    /// The flights by which this client may delay a raise.
+    pub fn flights_to_watch(&self, takes_replies: bool) -> impl Iterator<Item = &C::Flight> {
+        self.pending
+            .flights_to_watch(takes_replies, self.outbox.is_paused)
+    }
+
+    /// No byte can be moved now. Returns whether the session has given way to a reload or a stop, so that there is work again.
+    pub fn on_stall(&mut self, takes_replies: bool, now: Instant) -> Result<bool, End> {
+        self.now = now;
+        let is_blocked = self.pending.is_blocked();
+        // A reload must not leave a command waiting that could take an element from a newer holder.
+        let is_overruled = |reply: &PendingReply<C::Flight>| {
+            self.overrules(reply.exposure) || self.has_movable_pop() && self.is_renamed()
+        };
+        if (is_blocked || !takes_replies) && self.exposed_command().is_some_and(is_overruled) {
+            self.give_way(Notice::DelaysReload);
+            return Ok(true);
+        }
+        if !is_blocked || self.stop == Stop::No {
+            return Ok(false);
+        }
+        // Without the reply, a fenced write would be in doubt, and any pop could lose the element that it has just got.
+        let has_id = matches!(self.server.client_id, ClientId::Known(_));
+        let is_fenced = self.pending.first().is_some_and(PendingReply::is_fenced_write);
+        if !(is_fenced || has_id && self.config.disconnects_in_outages) {
+            return Err(End::Order);
+        }
+        self.pending.unblock(now);
+        Ok(true)
+    }
+
+    /// The blocking command, if a reload could overrule it.
+    pub fn exposed_command(&self) -> Option<&PendingReply<C::Flight>> {
+        self.pending.blocking().filter(|reply| {
+            reply.exposure.lacks_token
+                || reply.exposure.names_lock && self.pending.is_blocked()
+                || self.has_movable_pop()
+        })
+    }
+
+    /// Whether a holder's pop blocks, and the gate can have it judged anew without an error for the client.
+    fn has_movable_pop(&self) -> bool {
+        let blocked = self.pending.first().and_then(|first| first.kind.blocked());
+        matches!(self.server.client_id, ClientId::Known(_))
+            && self.pending.is_blocked()
+            && blocked.is_some_and(Blocked::has_pop_with_token)
+    }
+
+    /// Unblocks the client's command. If there is none, the client doesn't read its replies, and is disconnected.
+    fn give_way(&mut self, notice: Notice) {
+        if self.pending.is_blocked() {
+            self.pending.unblock(self.now);
+        } else if std::mem::replace(&mut self.input.presence, Presence::Gone) != Presence::Gone {
+            self.log(notice);
+        }
+    }
+
+    /// The session of a client that has left goes on only for the replies to writes that were sent (S8).
+    #[cold]
+    pub fn on_client_gone(&mut self, now: Instant) -> Result<(), End> {
+        self.input.presence = Presence::Gone;
+        if !self.pending.has_committed_write() {
+            return Err(End::Gone);
+        }
+        self.pending.unblock(now);
+        Ok(())
+    }
+
+    // ---- the replies
+
+    /// The first command has got [`UNBLOCKED`].
+    #[cold]
+    pub(super) fn on_unblocked(&mut self, frame: &Frame) -> Result<(), End> {
+        let Some(blocked) = self.pending.first_blocked_mut() else {
+            // Later commands may be on their way, and nothing would tell their replies from a second one to this command.
+            self.log(Notice::UnblockedByOther);
+            return Err(End::Lost(Reason::UpstreamFailed));
+        };
+        if blocked.unblocked_error().is_none() {
+            blocked.stage = BlockedStage::Probing {
+                since: blocked.unblocking_since(),
+                error: frame.clone(),
+            };
+            // A session that ends needs it too, so this is no `send_own`.
+            let place = self.outbox.queue(|out| out.extend_from_slice(PROBE));
+            self.pending.push(ReplyKind::UnblockProbe, place);
+        }
+        Ok(())
+    }
+
+    /// Settles the first command, which has got the error `unblocked` before this reply. The reply is its own or the probe's.
+    #[cold]
+    pub(super) fn complete_unblocked(
+        &mut self,
+        unblocked: &Frame,
+        frame: &Frame,
+        give: &mut impl FnMut(Piece<'_>),
+    ) {
+        let is_by_another_client = self.pending.is_blocked();
+        let Some(reply) = self.pending.pop() else {
+            return;
+        };
+        if frame.is_error() && is_by_another_client && !reply.muted {
+            give(Piece::Plain(UNBLOCKED));
+        }
+        self.settle(reply, if frame.is_error() { unblocked } else { frame });
+        if frame.starts_with(REPLY_TO_PROBE) {
+            self.give_own_answers(give);
+            self.pending.pop();
+        }
+    }
+
+    /// The gate has had this blocking command ended. It goes on, or the client learns why it doesn't.
+    pub(super) fn after_unblocking(
+        &mut self,
+        reply: &PendingReply<C::Flight>,
+        blocked: Blocked,
+        frame: &Frame,
+    ) {
+        if self.input.presence == Presence::Gone {
+            return;
+        }
+        let cut = (!reply.flight.is_current()).then(|| reply.flight.cut());
+        let is_stopping = self.stop != Stop::No;
+        let goes_on = match cut {
+            Some(cut) => blocked.pop_without_token().is_some() && reply.may_pass_after(cut),
+            None if blocked.has_pop_with_token() => !is_stopping && self.is_renamed(),
+            // A pop with a token that was not compared, as under `mode: observe`, is judged by the new rules too.
+            None => blocked.pop.is_some() && !(is_stopping && self.profile.identity.carries_token()),
+        };
+        if goes_on {
+            if reply.muted {
+                self.profile.skip_next_reply();
+            }
+            return self.resume_pop(blocked, 0);
+        }
+        let writes = reply.is_fenced_write() || reply.exposure.lacks_token;
+        let error = match cut {
+            _ if reply.muted => return,
+            // A refusal would say that the command had no effect.
+            _ if blocked.is_of_module && writes && frame.is_broken_off() => {
+                ErrorReply::new(Reason::UpstreamFailed, MAY_STILL_RUN)
+            }
+            None if is_stopping => ErrorReply::new(Reason::Draining, "the gate is being stopped"),
+            None => ErrorReply::new(Reason::Draining, RULES_CHANGED),
+            Some(cut) => self.cut_error(reply, cut),
+        };
+        if let Some(answer) = self.error_for(&error) {
+            self.pending.push_own_first(answer);
+        }
+    }
+
+    // ---- pops that go on waiting
+
+    /// A pause, if this is a pop without a token that is refused only for the moment. Some refusals come without a wait.
+    pub(super) fn retry_pop(&self, command: &Command<C::Flight>, error: &ErrorReply) -> Option<Next> {
+        let pop = command.reply.blocked()?.pop_without_token()?;
+        let is_temporary = matches!(
+            error.refusal.reason,
+            Reason::Draining | Reason::StoreUnavailable | Reason::Overloaded
+        );
+        let may_go_on =
+            !self.is_ending && self.server.link == Link::Open && self.input.presence != Presence::Gone;
+        let pause = Need::Pause {
+            about: RETRY_MIN * (1 << command.retries.min(RETRY_DOUBLINGS_MAX)),
+            at_most: pop.time_left(self.now).unwrap_or(Duration::MAX),
+        };
+        (is_temporary && may_go_on).then_some(Next::Wait(pause, Stage::Retry))
+    }
+
+    /// Makes the pop the client's next command, or answers it as the server does after a timeout.
+    pub(super) fn resume_pop(&mut self, blocked: Blocked, retries: u32) {
+        self.is_ending |= self.input.has_ended() || self.stop != Stop::No;
+        match blocked.pop.and_then(|pop| pop.rest(self.now)) {
+            _ if self.is_ending => {}
+            Some(command) => self.input.put_back(&command, retries.saturating_add(1)),
+            None if self.server.is_resp3 => self.answer(b"_\r\n".to_vec()),
+            None => self.answer(b"*-1\r\n".to_vec()),
+        }
+    }
+}
+
+/// No server has this command. So its reply is the same for each user and in each state of the server, and differs from
+/// all replies to a command that blocks. A `PING` could get `NOPERM`, `BUSY` or `LOADING`, just like that command.
+const PROBE: &[u8] = b"*1\r\n$15\r\nfencegate-probe\r\n";
+const REPLY_TO_PROBE: &[u8] = b"-ERR unknown command";
+const MAY_STILL_RUN: &str = "the gate has unblocked the command, and its module may still carry it out";
+const RETRY_MIN: Duration = Duration::from_millis(50);
+const RETRY_DOUBLINGS_MAX: u32 = 4;

@@ -1,0 +1,139 @@
+//! The stage for commands that change the connection, so that the gate itself has to understand them: names and logins,
+//! transactions, subscriptions, `QUIT`, `CLIENT REPLY`.
+
+use super::Machine;
+use super::command::{Command, Need, Next, NotSent, Purpose, Role, Stage, Step};
+use super::context::Context;
+use super::input::Disposition;
+use super::pending::{NamedBy, Naming, ReplyKind};
+use super::profile::Replies;
+use crate::base::Reason;
+use crate::decide::rules::Policy;
+use crate::protocols::redis::command::{ConnectionCommand, lower};
+use crate::protocols::redis::credentials::hello_without_auth;
+use crate::protocols::redis::error_reply::ErrorReply;
+use crate::wire::report::Fencing;
+use crate::wire::resp::write_command;
+
+impl<C: Context> Machine<'_, C> {
+    /// Answers the command, or finds out what its reply will mean.
+    pub(super) fn interpret(
+        &mut self,
+        command: &mut Command<C::Flight>,
+        known: ConnectionCommand<'_>,
+        words: &[&[u8]],
+    ) -> Step {
+        let in_transaction = self.profile.transaction.is_some();
+        self.check_misplaced_token(known, words)?;
+        if in_transaction && !known.fits_a_transaction() {
+            let error = ErrorReply::new(Reason::NotAllowed, NOT_IN_TRANSACTION);
+            return Err(error.for_command(&String::from_utf8_lossy(words[0])).into());
+        }
+        command.reply = match known {
+            ConnectionCommand::Fence if !in_transaction && words.get(1) == Some(&&b"REPORT"[..]) => {
+                return Ok(self.take_report(&words[2..]));
+            }
+            ConnectionCommand::Fence => return self.take_fence(&words[1..]),
+            ConnectionCommand::ClientReply(how) => return self.set_replies(how),
+            ConnectionCommand::ReplicaAck => return Ok(Next::Done(Disposition::Answered)),
+            ConnectionCommand::Exec => return self.judge_exec(command),
+            ConnectionCommand::SetName(name) => self.read_names(NamedBy::SetName, None, Some(name), words)?,
+            ConnectionCommand::Auth(user) => self.read_names(NamedBy::Auth, Some(user), None, words)?,
+            ConnectionCommand::Hello { user, name } => self.read_names(NamedBy::Hello, user, name, words)?,
+            ConnectionCommand::Multi => {
+                // The server refuses a second `MULTI` and goes on. It may come from the next user of a pool.
+                if self.profile.identity.is_of_transaction() {
+                    self.profile.abort_transaction();
+                }
+                ReplyKind::Multi
+            }
+            ConnectionCommand::Sync => {
+                if self.config.rules.unmatched.reads == Policy::Deny {
+                    let detail = "a replica reads every key, and unmatched.reads is deny";
+                    self.object(ErrorReply::new(Reason::UnmatchedWrite, detail))?;
+                }
+                ReplyKind::Sync
+            }
+            ConnectionCommand::Subscription(kind, names) => {
+                match self.server.subscriptions().confirmations(kind, names) {
+                    Some(left) => ReplyKind::Subscriptions { kind, left },
+                    None => ReplyKind::ShardSubscriptions {
+                        confirmed: false,
+                        failed: false,
+                    },
+                }
+            }
+            ConnectionCommand::Discard => ReplyKind::Discard,
+            ConnectionCommand::Reset => ReplyKind::Reset,
+            ConnectionCommand::Quit => ReplyKind::Quit,
+            ConnectionCommand::Monitor => ReplyKind::Monitor,
+            // Managed services would push the address of a server's successor. Clients do without it.
+            ConnectionCommand::Harmless if is_client(words, b"maint_notifications") => {
+                self.profile.abort_transaction();
+                return Err(NotSent::Error(
+                    "ERR unknown subcommand 'MAINT_NOTIFICATIONS'".into(),
+                ));
+            }
+            ConnectionCommand::Harmless => ReplyKind::Plain,
+        };
+        command.role = Role::Connection;
+        command.needs_place =
+            command.reply.is_subscription() || matches!(command.reply, ReplyKind::Sync | ReplyKind::Monitor);
+        let purpose = match command.reply {
+            ReplyKind::Naming(_) => Purpose::Login,
+            ReplyKind::Multi => Purpose::Multi,
+            _ if is_client(words, b"caching") => Purpose::Prefix,
+            _ => Purpose::Other,
+        };
+        Ok(self.with_server(purpose, Stage::Admit))
+    }
+
+    /// Takes `AUTH` or `HELLO` if the gate has credentials. The password is dropped. A token in the user's name counts.
+    pub(super) fn take_login(&mut self, naming: Box<Naming>, words: &[&[u8]]) -> Step {
+        if naming.by == NamedBy::Hello {
+            let words = hello_without_auth(words).ok_or(SYNTAX_ERROR)?;
+            let kind = ReplyKind::Naming(naming);
+            self.queue_for_client(kind, |out| write_command(out, words.into_iter()));
+            return Ok(Next::Done(Disposition::Sent));
+        }
+        if !matches!(words.len(), 2 | 3) {
+            return Err(SYNTAX_ERROR);
+        }
+        self.accept_names(&naming);
+        Ok(self.answered(b"+OK\r\n"))
+    }
+
+    /// `CLIENT REPLY`. The server doesn't get this command and always replies. The gate drops the replies
+    /// that the client doesn't want.
+    fn set_replies(&mut self, how: &[u8]) -> Step {
+        match &lower(how)[..] {
+            b"on" => {
+                self.profile.replies = Replies::On;
+                return Ok(self.answered(b"+OK\r\n"));
+            }
+            b"off" => self.profile.replies = Replies::Off,
+            b"skip" => self.profile.skip_next_reply(),
+            _ => return Err(SYNTAX_ERROR),
+        }
+        Ok(Next::Done(Disposition::Answered))
+    }
+
+    /// `FENCE REPORT`, by which `hold` and `verify` learn about their protection: see `wire/report.rs`.
+    fn take_report(&mut self, arguments: &[&[u8]]) -> Next {
+        match arguments {
+            [b"ON"] => self.push_fencing(Fencing::Ok),
+            [b"OUTAGES"] => self.profile.wants_outages = true,
+            _ => return Next::Wait(Need::Report, Stage::Send),
+        }
+        self.answered(b"+OK\r\n")
+    }
+}
+
+/// Whether this is `CLIENT` with this subcommand.
+fn is_client(words: &[&[u8]], subcommand: &[u8]) -> bool {
+    matches!(words, [first, second, ..] if first.eq_ignore_ascii_case(b"client") && second.eq_ignore_ascii_case(subcommand))
+}
+
+const SYNTAX_ERROR: NotSent = NotSent::Error(std::borrow::Cow::Borrowed("ERR syntax error"));
+const NOT_IN_TRANSACTION: &str =
+    "the gate does not take this command inside a transaction; send it before MULTI";

@@ -1,0 +1,130 @@
+//! Takes back requests that may not be sent any more, and answers their clients. A request that needs no token
+//! waits for the raise instead, unless the server has got a part of it (S15).
+
+use super::Machine;
+use super::command::Request;
+use super::context::{Context, Denial};
+use super::pending::{PendingReply, ReplyKind, STILL_COMING};
+use super::permit::Permit;
+use super::resource::{Resource, asks, error_reply};
+use crate::base::Reason;
+use crate::gate::admission::Refusal;
+use crate::marks::keeper::Cut;
+use crate::protocols::redis::error_reply::ErrorReply;
+
+impl<C: Context> Machine<'_, C> {
+    /// Takes the next request back, if it may not be sent any more. Returns whether it has.
+    pub(super) fn cut_if_stale(&mut self) -> bool {
+        let next = self.pending.next_unsent();
+        let Some(next) = next.filter(|next| next.is_stale() && !self.outbox.is_paused) else {
+            return false;
+        };
+        self.cut_next(next.flight.cut());
+        true
+    }
+
+    /// Cuts the first request that was not sent whole.
+    #[cold]
+    pub(super) fn cut_next(&mut self, cut: Cut) {
+        self.pending.isolate_next();
+        let Some(next) = self.pending.next_unsent() else {
+            return;
+        };
+        if self.outbox.has_sent_part_of(next.place.start) {
+            return self.cut_in_the_middle(cut);
+        }
+        match next.may_pass_after(cut) {
+            true => self.outbox.is_paused = true,
+            false => self.refuse_unsent(&self.cut_error(next, cut)),
+        }
+    }
+
+    /// The server waits for the rest of the next request, so no more bytes may be sent on this connection.
+    fn cut_in_the_middle(&mut self, cut: Cut) {
+        let Some(next) = self.pending.next_unsent() else {
+            return;
+        };
+        // With TLS, the stale request may be a later one that stands in the same record.
+        let stale = self.pending.first_stale().unwrap_or(next);
+        let is_next = std::ptr::eq(stale, next);
+        let muted = next.muted;
+        let answer = self.error_for(&self.cut_error(stale, cut));
+        self.drop_unsent();
+        self.is_ending = true;
+        if let Some(answer) = answer.filter(|_| is_next) {
+            self.pending.push_own(answer, muted);
+        }
+    }
+
+    /// Whether nothing is sent, because the next request has to be admitted again.
+    #[inline]
+    pub fn is_paused(&self) -> bool {
+        self.outbox.is_paused
+    }
+
+    /// The request for which sending is paused.
+    pub fn paused_request(&self) -> Request {
+        let next = self.pending.next_unsent();
+        let resources = next.map(|next| next.resources.clone()).unwrap_or_default();
+        let timeout = |resource: &Resource| self.config.rules.rules[resource.rule()].drain_timeout;
+        Request {
+            timeout: resources.iter().map(timeout).min().unwrap_or_default(),
+            resources,
+            write: true,
+        }
+    }
+
+    /// The paused request has got a new flight, or is refused. `None` if the client has left meanwhile.
+    pub fn on_admitted_again(&mut self, outcome: Option<Result<C::Flight, ErrorReply>>) {
+        match outcome {
+            Some(Ok(flight)) => self.pending.renew_next(flight),
+            Some(Err(error)) => self.refuse_unsent(&error),
+            None => self.refuse_next(Vec::new()),
+        }
+        self.outbox.resume();
+    }
+
+    /// Refuses the next request, of which the server has got no byte. In an outage, the later ones are dropped with it.
+    fn refuse_unsent(&mut self, error: &ErrorReply) {
+        match self.error_for(error) {
+            Some(answer) => self.refuse_next(answer),
+            None => self.drop_unsent(),
+        }
+    }
+
+    fn drop_unsent(&mut self) {
+        self.outbox.drop_requests();
+        self.pending.drop_unsent();
+    }
+
+    /// Gives this answer to the next request, and to the rest of its transaction.
+    fn refuse_next(&mut self, answer: Vec<u8>) {
+        let next = self.pending.next_unsent();
+        match next.is_some_and(|next| next.in_transaction || matches!(next.kind, ReplyKind::Exec)) {
+            true => self.refuse_transaction(answer),
+            false => self.answer_next(answer),
+        }
+    }
+
+    /// Answers the next request in place of the server, which has got no byte of it.
+    pub(super) fn answer_next(&mut self, answer: Vec<u8>) {
+        let Some(place) = self.pending.refuse_next(answer) else {
+            return;
+        };
+        if place.end == STILL_COMING {
+            self.input.skip_rest();
+        }
+        self.outbox.take_back(place);
+    }
+
+    pub(super) fn cut_error(&self, reply: &PendingReply<C::Flight>, cut: Cut) -> ErrorReply {
+        match cut {
+            Cut::Fenced { index } if reply.may_pass_after(cut) => {
+                let detail = "a new holder has interrupted the command; send it again";
+                let refusal = Refusal::new(Reason::Draining, detail).about(&asks(&reply.resources), index);
+                error_reply(refusal, &reply.resources)
+            }
+            cut => self.denied(Denial::Cut(cut), &reply.resources),
+        }
+    }
+}

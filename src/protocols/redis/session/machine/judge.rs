@@ -1,0 +1,115 @@
+//! The stage in which the rules say which resources a command's keys are, and give their verdict. No mark is raised here.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::Machine;
+use super::command::{Command, Next, NotSent, Request, Role, Stage, Step};
+use super::context::Context;
+use super::pending::{Blocked, Exposure, ReplyKind};
+use super::pop::Pop;
+use super::resource::objected;
+use super::screen::only_reads;
+use crate::decide::rules::redis;
+use crate::decide::rules::verdict::{Claims, Verdict};
+use crate::protocols::redis::classify::{Kind, only_shows};
+use crate::protocols::redis::command::{lower, may_block};
+use crate::protocols::redis::keys::Keys;
+use crate::wire::resp::addresses::Listing;
+
+impl<C: Context> Machine<'_, C> {
+    pub(super) fn judge(&mut self, command: &mut Command<C::Flight>, words: &[&[u8]]) -> Step {
+        let table = Arc::clone(self.server.table.as_ref().expect("the keys were found with it"));
+        let entry = table.find(words[0], words.get(1).copied());
+        let first = lower(words[0]);
+        let in_transaction = self.profile.transaction.is_some();
+        if in_transaction && entry.is_none() && command.keys.is_empty() {
+            // It could be EXEC under another name. A server that doesn't know the command refuses it too.
+            self.profile.abort_transaction();
+            let text = format!("ERR unknown command '{}'", first.escape_ascii());
+            return Err(NotSent::Error(text.into()));
+        }
+        let name = entry.map_or_else(|| str::from_utf8(&first).unwrap_or_default(), |entry| &entry.name);
+        let kind = self.extract_claims(name, entry, &command.keys, words)?;
+        let claims = &self.notes.claims;
+        let verdict = claims.verdict();
+        if kind.write
+            && !in_transaction
+            && verdict == Verdict::Compare
+            && self.is_too_far_ahead(command.extent)
+        {
+            return Err(NotSent::AwaitsReplies);
+        }
+
+        command.role = Role::Data {
+            name: name.as_bytes().into(),
+            kind,
+        };
+        self.used.note_all(claims, &self.profile.identity);
+        match verdict {
+            Verdict::Refuse(objection) => return Err(objected(objection, claims, name).into()),
+            Verdict::Compare => command.request = Request::of(claims, kind.write),
+            Verdict::Pass | Verdict::Observe => {}
+        }
+        command.reply = Listing::of(words).map_or(ReplyKind::Plain, ReplyKind::Listing);
+        command.is_timed = is_timed(claims, kind.write);
+        command.exposure = Exposure::of(claims, kind.write, &self.profile.identity);
+        let may_block = entry.is_some_and(|entry| may_block(name, entry.flags.blocking, words));
+        if in_transaction {
+            return self.add_to_transaction(command, name, kind.write, may_block);
+        }
+
+        // Libraries send commands such as `INFO` when they connect, and a holder may begin with a read that isn't compared.
+        command.needs_place = verdict == Verdict::Compare
+            || kind.write
+            || may_block
+            || !command.keys.is_empty() && !self.profile.is_holder;
+        if may_block {
+            self.prepare_blocking(command, name, words);
+        }
+        Ok(Next::Go(Stage::Admit))
+    }
+
+    /// Puts the command's claims into the notes.
+    fn extract_claims(
+        &mut self,
+        name: &str,
+        entry: Option<&redis::Command>,
+        keys: &Keys,
+        words: &[&[u8]],
+    ) -> Result<Kind, NotSent> {
+        let rules = self.config.rules;
+        let kind = Kind::of(entry, keys, rules);
+        let act = self.config.act(name, kind, &self.profile.identity);
+        rules.extract(&act, keys.of(words, kind.write), &mut self.notes);
+        if matches!(keys, Keys::Withheld) {
+            rules.miss_keys(&act, &mut self.notes);
+        }
+        if self.profile.is_reader() {
+            if kind.write || !entry.is_some_and(only_shows) {
+                return Err(only_reads(name.as_bytes()));
+            }
+            self.notes.claims.forget_tokens();
+        }
+        Ok(kind)
+    }
+
+    fn prepare_blocking(&self, command: &mut Command<C::Flight>, name: &str, words: &[&[u8]]) {
+        let has_token = !self.notes.claims.writes_without_token();
+        let is_whole = command.extent.is_whole();
+        let pop = is_whole.then(|| Pop::of(name, words, has_token, self.now));
+        let blocked = Blocked::new(name, pop.flatten());
+        // Its timeout also limits the wait at its fences.
+        let time_left = blocked
+            .pop_without_token()
+            .and_then(|pop| pop.time_left(self.now));
+        command.request.timeout = command.request.timeout.min(time_left.unwrap_or(Duration::MAX));
+        command.reply = ReplyKind::Blocking(Box::new(blocked));
+    }
+}
+
+/// Whether `fencegate traffic` wants the time of a command with these claims.
+#[inline]
+pub(super) fn is_timed(claims: &Claims, write: bool) -> bool {
+    write && !claims.is_only_enforced() && !claims.is_exempt()
+}

@@ -1,0 +1,195 @@
+//! While a command waits for its raise, the shell starts the raises of the commands that have come behind it. They then
+//! share a commit of the store, and don't wait for one each. This file finds these commands.
+//!
+//! Nothing is decided here: each command is judged again when it is its turn. But a raise can't be taken back, so
+//! this finds only those that the commands would start themselves. It stops at a command that the server could
+//! answer in a way that changes the meaning of later ones, and before a raise could make an earlier command stale.
+
+use std::collections::HashMap;
+
+use super::command::{Request, Waiting};
+use super::context::Context;
+use super::input::Words;
+use super::profile::Transaction;
+use super::tokens::read_fence;
+use super::{Config, Machine};
+use crate::decide::fence::Claim;
+use crate::decide::rules::redis::{Identity, Notes, Place, Table};
+use crate::decide::rules::verdict::{Claims, Verdict};
+use crate::gate::admission::ask;
+use crate::marks::keeper::Ask;
+use crate::observe::statement::Stated;
+use crate::protocols::redis::classify::Kind;
+use crate::protocols::redis::command::{ConnectionCommand, may_block};
+use crate::protocols::redis::credentials::touches_secrets;
+use crate::protocols::redis::keys::Keys;
+use crate::wire::resp::{Read, Requests};
+
+/// A command, or the `EXEC` of a transaction, whose tokens are going to be compared.
+pub(crate) struct Upcoming {
+    pub number: u64,
+    pub request: Request,
+    pub stated: Stated,
+}
+
+/// Follows the connection through commands that are not taken yet.
+struct Lookahead<'m> {
+    config: Config<'m>,
+    table: &'m Table,
+    takes_multi: bool,
+    identity: Identity,
+    transaction: Option<Transaction>,
+    notes: Notes,
+    presented: Presented,
+    /// The request of the last command, if it has one.
+    found: Option<Request>,
+}
+
+/// The token and the `max_step` with which the commands so far have named each resource.
+#[derive(Default)]
+struct Presented(HashMap<Box<str>, (Claim, Option<u64>)>);
+
+impl<C: Context> Machine<'_, C> {
+    /// Whether raises may be started ahead. A request that the server has not got yet could be cut by one of them.
+    pub fn may_look_ahead(&self, waiting: &Waiting<C::Flight>) -> bool {
+        !waiting.received.behind().is_empty()
+            && self.outbox.is_empty()
+            && !self.is_ending
+            && self.reload.is_none()
+    }
+
+    /// The first commands behind the waiting one for which `would_raise` is true, but at most `limit`.
+    pub fn look_ahead(
+        &mut self,
+        waiting: &Waiting<C::Flight>,
+        limit: usize,
+        would_raise: impl Fn(&Request) -> bool,
+    ) -> Vec<Upcoming> {
+        let Some(table) = &self.server.table else {
+            return Vec::new();
+        };
+        let mut lookahead = Lookahead {
+            config: self.config,
+            table,
+            takes_multi: self.server.takes_multi,
+            identity: self.profile.identity.clone(),
+            transaction: None,
+            notes: Notes::default(),
+            presented: Presented::default(),
+            found: None,
+        };
+        // In a transaction, only its `EXEC` waits.
+        lookahead.identity.end_transaction();
+        for resource in &waiting.request().resources {
+            lookahead.presented.agrees(&resource.ask());
+        }
+        let mut parser = Requests::default();
+        let mut behind = waiting.received.behind();
+        let mut number = self.input.number;
+        let mut upcoming = Vec::new();
+        while upcoming.len() < limit {
+            let len = match parser.read(behind) {
+                Ok(Read::Nothing(len)) => len,
+                Ok(Read::Command(len)) if lookahead.follow(&parser.words(behind).collect()).is_some() => {
+                    number += 1;
+                    len
+                }
+                Ok(Read::Command(_) | Read::More) | Err(_) => break,
+            };
+            if let Some(request) = lookahead.found.take().filter(&would_raise) {
+                let stated = self.profile.stated_with(&lookahead.identity);
+                upcoming.push(Upcoming {
+                    number,
+                    request,
+                    stated,
+                });
+                // The fast loop doesn't number its commands.
+                self.ahead_until = self.ahead_until.max(number + 1);
+            }
+            if lookahead.transaction.is_none() {
+                lookahead.identity.end_transaction();
+            }
+            behind = &behind[len..];
+        }
+        upcoming
+    }
+}
+
+impl Lookahead<'_> {
+    /// Follows one command. `None` if nothing behind it is certain.
+    fn follow(&mut self, words: &Words<'_>) -> Option<()> {
+        let rules = self.config.rules;
+        if self.config.has_credentials && touches_secrets(words, true) {
+            return None;
+        }
+        let Some(known) = ConnectionCommand::read(words) else {
+            return self.follow_by_keys(words);
+        };
+        match (known, &mut self.transaction, &words[..]) {
+            (ConnectionCommand::Fence, transaction, [_, arguments @ ..]) => {
+                let place = transaction.as_ref().map_or(Place::Outside, Transaction::place);
+                let change = read_fence(rules, arguments).ok()?;
+                rules.present(&mut self.identity, &change, place).ok()?;
+            }
+            (ConnectionCommand::Multi, None, [_]) if self.takes_multi => {
+                self.transaction = Some(Transaction::default());
+            }
+            (ConnectionCommand::Exec, transaction @ Some(_), [_]) => {
+                let open = transaction.take().filter(|queued| queued.abort_error().is_none());
+                self.found = open.and_then(|queued| request_of(&queued.claims, queued.write));
+            }
+            (ConnectionCommand::Harmless, _, [name, ..]) if is_idle(name) => self.note_command(),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn follow_by_keys(&mut self, words: &[&[u8]]) -> Option<()> {
+        let entry = self.table.find(words[0], words.get(1).copied())?;
+        let keys = Keys::told_by(entry, words)?;
+        // The commands behind one that blocks may never get their turn.
+        if self.transaction.is_none() && may_block(&entry.name, entry.flags.blocking, words) {
+            return None;
+        }
+        let rules = self.config.rules;
+        let kind = Kind::of(Some(entry), &keys, rules);
+        let act = self.config.act(&entry.name, kind, &self.identity);
+        rules.extract(&act, keys.of(words, kind.write), &mut self.notes);
+        self.note_command();
+        let claims = &self.notes.claims;
+        if matches!(claims.verdict(), Verdict::Refuse(_)) {
+            self.transaction.iter_mut().for_each(Transaction::abort);
+            return Some(());
+        }
+        let mut named = claims.enforced().map(ask);
+        if !named.all(|ask| self.presented.agrees(&ask)) {
+            return None;
+        }
+        match &mut self.transaction {
+            Some(transaction) => transaction.add(claims, kind.write).ok()?,
+            None => self.found = request_of(claims, kind.write),
+        }
+        Some(())
+    }
+
+    fn note_command(&mut self) {
+        self.transaction.iter_mut().for_each(Transaction::note_command);
+    }
+}
+
+impl Presented {
+    /// Notes an ask. False if an earlier command has named its resource in another way.
+    fn agrees(&mut self, ask: &Ask<'_>) -> bool {
+        let terms = (ask.claim, ask.max_step);
+        *self.0.entry(ask.name.into()).or_insert(terms) == terms
+    }
+}
+
+fn request_of(claims: &Claims, write: bool) -> Option<Request> {
+    (claims.verdict() == Verdict::Compare).then(|| Request::of(claims, write))
+}
+
+/// Whether a command of the connection changes nothing.
+fn is_idle(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"ping") || name.eq_ignore_ascii_case(b"echo")
+}

@@ -1,0 +1,309 @@
+//! The decisions of a Redis session. This module is pure: a shell brings the bytes, the time and the answers, and carries
+//! out the effects (`context.rs`).
+//!
+//! A command passes these stages in order. `command.rs` takes it from one to the next, and lets it wait for the shell.
+//!
+//! | stage | decides |
+//! | --- | --- |
+//! | `screen.rs` | whether this client may send such a command at all |
+//! | `connection.rs` | about a command that changes the connection. It skips the next two stages |
+//! | `keys.rs` | which keys the command touches |
+//! | `judge.rs` | what the rules say about these keys |
+//! | `admit.rs` | whether its tokens are good. It gets a flight here |
+//! | `send.rs` | when its bytes go to the server. Until then a newer holder can stop it (`cut.rs`) |
+//! | `settle.rs` | who gets the reply, and what that changes |
+//!
+//! Each stage can end the command with an error, which takes the place of the reply (`refuse.rs`).
+//!
+//! `pipeline.rs` is the fast loop for commands that have to wait in no stage. `tokens.rs`, `transaction.rs` and
+//! `blocking.rs` have the rules for these kinds of commands. The other files have the parts of the state.
+
+#![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
+
+mod admit;
+mod blocking;
+mod command;
+mod connection;
+mod context;
+mod cut;
+mod elements;
+mod input;
+mod judge;
+mod keys;
+mod lookahead;
+mod outbox;
+mod pending;
+mod permit;
+mod pipeline;
+mod pop;
+mod profile;
+mod reader;
+mod refuse;
+mod resource;
+mod screen;
+mod send;
+mod server;
+mod settle;
+mod subscriptions;
+mod tokens;
+mod transaction;
+mod used;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+pub(super) use self::command::{Answer, Need, NotSent, Purpose, Request, Taken, Waiting};
+pub(super) use self::context::{Context, Denial, Event, Notice};
+pub(super) use self::input::{Input, OWN_BYTES, Presence, Progress, STREAM_AT};
+pub(super) use self::lookahead::Upcoming;
+use self::outbox::Outbox;
+pub(super) use self::pending::ReplyKind;
+use self::pending::{Exposure, PendingReplies};
+pub(super) use self::permit::Permit;
+use self::pipeline::Precedents;
+pub(super) use self::profile::Profile;
+use self::reader::ReplyReader;
+pub(super) use self::resource::{Resource, asks, error_reply};
+pub(super) use self::server::{Auth, ClientId, Link, RecordStage, Server};
+use self::used::Used;
+use crate::base::Reason;
+use crate::decide::rules::redis::{Act, Identity, Notes, RedisRules};
+use crate::decide::rules::{Renaming, Rules, Sender, changes_locks};
+use crate::protocols::redis::classify::Kind;
+
+/// A session under one configuration.
+pub(crate) struct Machine<'a, C: Context> {
+    pub context: C,
+    config: Config<'a>,
+    /// The time of the latest event.
+    now: Instant,
+    /// The shell sets these two.
+    pub reload: Option<Reload>,
+    pub stop: Stop,
+
+    // The client's side.
+    pub input: Input,
+    pub profile: Profile,
+    pub used: Used,
+
+    // The server's side.
+    pub server: Server,
+    outbox: Outbox,
+    pub pending: PendingReplies<C::Flight>,
+    reader: ReplyReader,
+
+    /// The buffer for the claims of the command that is being decided.
+    notes: Notes,
+    precedents: Precedents,
+    /// The number of the first command behind those whose raises were started ahead.
+    ahead_until: u64,
+    /// No more commands are taken. The connection ends once the client has got all its replies.
+    is_ending: bool,
+    /// The refusal that the client doesn't get, because its connection ends instead.
+    outage: Option<Vec<u8>>,
+}
+
+/// What a connection keeps when there is a new configuration.
+#[derive(Default)]
+pub(crate) struct SavedState {
+    input: Input,
+    profile: Profile,
+    used: Used,
+    server: Server,
+    outbox: Outbox,
+    reader: ReplyReader,
+}
+
+/// The listener's settings, and who the client is.
+#[derive(Clone, Copy)]
+pub(crate) struct Config<'a> {
+    pub rules: &'a RedisRules,
+    pub sender: Sender<'a>,
+    /// The listener has `clients`.
+    pub checks_logins: bool,
+    /// The gate logs in at the server for its clients.
+    pub has_credentials: bool,
+    pub has_proof: bool,
+    pub disconnects_in_outages: bool,
+    pub response_timeout: Duration,
+}
+
+/// A newer configuration, with which the connection goes on when its present commands are done.
+pub(crate) struct Reload {
+    pub rules: Arc<RedisRules>,
+    /// It lets this client in, and connects to the server in the same way.
+    pub keeps_session: bool,
+}
+
+/// How far the gate's stop has come.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Stop {
+    No,
+    /// A pipeline gets a moment to finish, because some libraries repeat all of it if one reply is missing.
+    Begun,
+    MomentIsOver,
+}
+
+/// Why a session ends.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum End {
+    /// There is a new configuration, and no command is under way.
+    Replaced,
+    /// The client has got all its replies.
+    Order,
+    /// The client has left, or doesn't read.
+    Gone,
+    /// Some replies can't be given any more.
+    Lost(Reason),
+}
+
+/// Why a transaction, a blocking command or a large one doesn't go on under the rules that it began with.
+const RULES_CHANGED: &str = "a reload has brought stricter rules since this began; send it again";
+
+impl<'a> Config<'a> {
+    /// Whether the gate may need the client's own login, to end old sessions.
+    pub fn keeps_logins(&self) -> bool {
+        self.has_proof && !self.has_credentials
+    }
+
+    /// A command of this client, as the rules see it.
+    #[inline]
+    pub fn act(&self, name: &'a str, kind: Kind, identity: &'a Identity) -> Act<'a> {
+        Act {
+            name,
+            write: kind.write,
+            undeclared: kind.undeclared,
+            identity,
+            from: self.sender,
+        }
+    }
+}
+
+impl<'a, C: Context> Machine<'a, C> {
+    pub fn new(context: C, config: Config<'a>, saved: SavedState, now: Instant) -> Self {
+        let mut machine = Machine {
+            context,
+            config,
+            now,
+            reload: None,
+            stop: Stop::No,
+            input: saved.input,
+            profile: saved.profile,
+            used: saved.used,
+            server: saved.server,
+            outbox: saved.outbox,
+            pending: PendingReplies::default(),
+            reader: saved.reader,
+            notes: Notes::default(),
+            precedents: Precedents::default(),
+            ahead_until: 0,
+            is_ending: false,
+            outage: None,
+        };
+        machine.profile.identity.read_again(config.rules);
+        machine.check_login_again();
+        machine
+    }
+
+    /// After [`End::Replaced`].
+    pub fn save(self) -> SavedState {
+        SavedState {
+            input: self.input,
+            profile: self.profile,
+            used: self.used,
+            server: self.server,
+            outbox: self.outbox,
+            reader: self.reader,
+        }
+    }
+
+    /// Takes no more commands. The client still gets the replies that wait for it.
+    pub fn end(&mut self) {
+        self.is_ending = true;
+    }
+
+    #[inline]
+    pub fn is_ending(&self) -> bool {
+        self.is_ending
+    }
+
+    /// Whether the connection can end as soon as the client has got its replies.
+    pub fn is_finished(&self) -> bool {
+        self.pending.is_empty() && (self.is_ending || self.input.has_ended() && self.input.is_idle())
+    }
+
+    /// Whether no command and no reply is under way.
+    pub fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.input.is_idle() && self.reader.is_between_replies()
+    }
+
+    /// Whether no byte waits in the machine, and only plain replies are to come. That is nearly always so.
+    #[inline]
+    pub fn is_steady(&self) -> bool {
+        self.input.is_steady()
+            && self.server.link == Link::Open
+            && self.expects_plain_replies()
+            && self.outbox.is_empty()
+            && self.pending.is_steady()
+            && !self.is_ending
+    }
+
+    /// Whether all that waits for the client is a stream of messages, which has no end.
+    pub fn only_listens(&self) -> bool {
+        self.pending.is_empty() && self.server.sends_unasked()
+    }
+
+    /// How much memory the commands need that are not decided yet.
+    #[inline]
+    pub fn held_bytes(&self) -> usize {
+        let transaction = self.profile.transaction.as_ref();
+        self.input.held() + transaction.map_or(0, |open| open.held)
+    }
+
+    // ---- reloads
+
+    /// After a reload, the commands under way are finished under the earlier rules, and new ones wait for that. A
+    /// transaction is finished too, and so is a command of which only a part has come.
+    #[inline]
+    pub fn waits_for_new_rules(&self) -> bool {
+        self.next_config().is_some()
+            && self.profile.transaction.is_none()
+            && self.input.progress != Progress::Streaming
+    }
+
+    /// A reload has brought settings under which this connection can't go on. Fenced writes that the server has got are
+    /// answered first, because they would otherwise be in doubt.
+    #[cold]
+    pub fn on_outdated(&mut self) -> Result<(), End> {
+        if !std::mem::replace(&mut self.is_ending, true) {
+            self.log(Notice::Outdated);
+        }
+        match self.pending.is_empty() || self.pending.has_committed_write() {
+            true => Ok(()),
+            false => Err(End::Lost(Reason::Draining)),
+        }
+    }
+
+    #[inline]
+    fn next_config(&self) -> Option<&Reload> {
+        self.reload.as_ref().filter(|_| !self.is_ending)
+    }
+
+    /// Whether the latest rules could stop a write that the session's rules let pass.
+    fn overrules(&self, exposure: Exposure) -> bool {
+        self.next_config().is_some_and(|Reload { rules, .. }| {
+            exposure.lacks_token && rules.is_stricter_than(self.config.rules)
+                || exposure.names_lock && changes_locks(&**rules, self.config.rules)
+        })
+    }
+
+    /// Whether the latest rules give some resources other names than the session's rules.
+    fn is_renamed(&self) -> bool {
+        let renames = |reload: &Reload| reload.rules.renaming(self.config.rules) == Renaming::Renamed;
+        self.next_config().is_some_and(renames)
+    }
+
+    fn log(&mut self, notice: Notice) {
+        self.context.report(Event::Notice(notice));
+    }
+}

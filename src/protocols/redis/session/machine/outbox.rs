@@ -1,0 +1,226 @@
+//! The requests that wait to be sent. Each byte has a *place*: its number among all bytes for the server.
+//!
+//! After [`Outbox::end_requests`] no request can be queued. If the server has got only a part of a command,
+//! it would take the next bytes for the rest of it.
+
+use std::ops::Range;
+use std::time::Instant;
+
+use crate::base::Buf;
+
+#[derive(Debug, Default)]
+pub(super) struct Outbox {
+    pub bytes: Buf,
+    /// The requests behind `bytes`, which may not be sent yet. `transaction.rs` decides when they go.
+    held: Option<Held>,
+    /// The number of bytes that the socket has taken.
+    sent: u64,
+    /// The socket has also taken a part of a TLS record, which can't be changed any more.
+    is_sealed: bool,
+    /// No request can be queued any more.
+    has_ended: bool,
+    /// Nothing is sent, because the next request has to be admitted again.
+    pub is_paused: bool,
+    /// Since when the socket has taken none of the bytes that wait.
+    pub stalled_since: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct Held {
+    bytes: Buf,
+    /// The length of the `MULTI` at their front. It is 0 once that may be sent.
+    multi_len: usize,
+}
+
+/// How many bytes may wait for a server that takes nothing.
+const BYTES_MAX: usize = 128 * 1024;
+
+impl Outbox {
+    /// Adds a request. Returns its place.
+    #[inline]
+    pub fn queue(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
+        let begins = self.end();
+        match &mut self.held {
+            _ if self.has_ended => {}
+            Some(held) => write(held.bytes.end()),
+            None => write(self.writer()),
+        }
+        begins..self.end()
+    }
+
+    #[inline]
+    fn writer(&mut self) -> &mut Vec<u8> {
+        self.bytes.take_spare();
+        self.bytes.end()
+    }
+
+    /// Adds the first `len` bytes of `input`, and takes them from there.
+    #[inline]
+    pub fn queue_from(&mut self, input: &mut Buf, len: usize) {
+        if len == input.len() && self.bytes.is_empty() && !self.has_ended && !self.is_holding() {
+            std::mem::swap(&mut self.bytes, input);
+        } else {
+            self.queue(|out| out.extend_from_slice(&input.filled()[..len]));
+            input.consume(len);
+        }
+        input.release_unless_grown();
+    }
+
+    /// Puts a request in front of all that wait, of which the server has no byte. Returns its place.
+    pub fn put_first(&mut self, request: &[u8]) -> Range<u64> {
+        let all = [request, self.bytes.filled()].concat();
+        self.bytes.clear();
+        self.writer().extend_from_slice(&all);
+        self.sent..self.sent + request.len() as u64
+    }
+
+    /// Removes the request at the front, or the part of it that has come.
+    pub fn take_back(&mut self, place: Range<u64>) {
+        debug_assert_eq!(place.start, self.sent, "it stands at the front");
+        let len = usize::try_from(place.end - place.start).unwrap_or(usize::MAX);
+        self.bytes.consume(len.min(self.bytes.len()));
+        if self.bytes.is_empty() {
+            self.stalled_since = None;
+        }
+    }
+
+    /// The requests that wait are sent, and no more can be queued. Replies are still read, and then the
+    /// connection is reset.
+    pub fn end_requests(&mut self) {
+        self.has_ended = true;
+    }
+
+    /// The same, but the requests that wait are discarded.
+    pub fn drop_requests(&mut self) {
+        self.end_requests();
+        self.bytes.clear();
+        self.held = None;
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.has_ended
+    }
+
+    /// Whether no byte may be sent now or after a pause.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// The place behind the last request.
+    #[inline]
+    pub fn end(&self) -> u64 {
+        self.sent + self.unsent_len() as u64
+    }
+
+    /// How many more bytes may wait.
+    #[inline]
+    pub fn room(&self) -> usize {
+        BYTES_MAX.saturating_sub(self.unsent_len())
+    }
+
+    #[inline]
+    fn unsent_len(&self) -> usize {
+        self.bytes.len() + self.held.as_ref().map_or(0, |held| held.bytes.len())
+    }
+
+    // ---- the socket
+
+    #[inline]
+    pub fn sent(&self) -> u64 {
+        self.sent
+    }
+
+    #[inline]
+    pub fn note_write(&mut self, sent: u64, is_sealed: bool, has_moved: bool, now: Instant) {
+        self.sent = sent;
+        self.is_sealed = is_sealed;
+        self.stalled_since = match self.stalled_since {
+            _ if self.bytes.is_empty() => None,
+            Some(since) if !has_moved => Some(since),
+            _ => Some(now),
+        };
+        self.bytes.release_unless_grown();
+    }
+
+    /// Ends a pause.
+    pub fn resume(&mut self) {
+        self.is_paused = false;
+        self.stalled_since = None;
+    }
+
+    /// Whether the server has got a part of the request that begins here, or will get it.
+    pub fn has_sent_part_of(&self, begins: u64) -> bool {
+        begins < self.sent || self.is_sealed
+    }
+
+    // ---- a transaction that is held back
+
+    /// Adds a `MULTI`, and holds it and all later requests back. Returns its place.
+    pub fn hold(&mut self, write: impl FnOnce(&mut Vec<u8>)) -> Range<u64> {
+        debug_assert!(!self.is_holding(), "only one transaction is held");
+        let begins = self.end();
+        let mut held = Held::default();
+        held.bytes.take_spare();
+        write(held.bytes.end());
+        held.multi_len = held.bytes.len();
+        self.held = (!self.has_ended).then_some(held);
+        begins..self.end()
+    }
+
+    #[inline]
+    pub fn is_holding(&self) -> bool {
+        self.held.is_some()
+    }
+
+    /// Whether the held requests follow the `MULTI` that ends at this place.
+    pub fn holds_behind(&self, ends: u64) -> bool {
+        let follows = |held: &Held| held.multi_len == 0 && ends + held.bytes.len() as u64 == self.end();
+        self.held.as_ref().is_some_and(follows)
+    }
+
+    /// Lets only the `MULTI` go.
+    #[inline]
+    pub fn release_multi(&mut self) {
+        if let Some(mut held) = self.held.take_if(|held| held.multi_len > 0) {
+            let len = std::mem::take(&mut held.multi_len);
+            self.writer().extend_from_slice(&held.bytes.filled()[..len]);
+            held.bytes.consume(len);
+            self.held = Some(held);
+        }
+    }
+
+    /// Lets all requests go.
+    pub fn release(&mut self) {
+        if let Some(mut held) = self.held.take() {
+            if !held.bytes.is_empty() {
+                self.writer().extend_from_slice(held.bytes.filled());
+            }
+            held.bytes.clear();
+            held.bytes.release();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Outbox;
+
+    #[test]
+    fn nothing_can_be_queued_behind_a_command_that_was_cut_in_the_middle() {
+        let mut outbox = Outbox::default();
+        assert_eq!(outbox.queue(|out| out.extend(b"half of a comm")), 0..14);
+        outbox.drop_requests();
+        assert_eq!(outbox.queue(|out| out.extend(b"and the next one")), 0..0);
+        assert!(outbox.is_empty());
+    }
+
+    #[test]
+    fn what_waits_still_goes_after_the_last_request() {
+        let mut outbox = Outbox::default();
+        outbox.queue(|out| out.extend(b"one"));
+        outbox.end_requests();
+        outbox.queue(|out| out.extend(b"two"));
+        assert_eq!(outbox.end(), 3);
+    }
+}

@@ -1,0 +1,485 @@
+//! The replies that the client still has to get, in the order of its commands.
+//!
+//! Each entry says whether the reply comes from the server or from the gate, and has the flight that the
+//! reply settles. The requests stand in the outbox in the same order, without gaps, and each entry
+//! knows the place of its request.
+
+mod reply;
+mod runs;
+#[cfg(test)]
+mod tests;
+mod window;
+
+use std::collections::{HashSet, VecDeque};
+use std::ops::Range;
+use std::time::Instant;
+
+pub(crate) use self::reply::{
+    Blocked, BlockedStage, Exposure, NamedBy, Naming, PendingReply, QUEUED, ReplyKind, STILL_COMING,
+};
+use self::runs::Followers;
+use self::window::Window;
+use super::permit::Permit;
+use crate::protocols::redis::command::SubscriptionKind;
+use crate::wire::resp::addresses::is_redirect;
+use crate::wire::resp::{Frame, short_reply};
+
+/// The row of pending replies.
+#[derive(Debug)]
+pub(crate) struct PendingReplies<F> {
+    row: VecDeque<PendingReply<F>>,
+    followers: Followers,
+    window: Window,
+    /// The number of entries at the front for which nothing has to be sent any more.
+    sent: usize,
+    /// The size of the gate's own answers. It is reset only when the row is empty, so it may be too high
+    /// meanwhile.
+    own_bytes: usize,
+}
+
+/// How many bytes of the gate's own answers may wait behind the server's replies.
+const OWN_BYTES_MAX: usize = 256 * 1024;
+
+impl<F> Default for PendingReplies<F> {
+    fn default() -> Self {
+        PendingReplies {
+            row: VecDeque::new(),
+            followers: Followers::default(),
+            window: Window::default(),
+            sent: 0,
+            own_bytes: 0,
+        }
+    }
+}
+
+impl<F: Permit> PendingReplies<F> {
+    /// Adds the reply to a request that stands at this place in the outbox. Its flight is unfenced.
+    #[inline(always)] // so that the entry, which is large, is built in its place and not copied
+    pub fn push(&mut self, kind: ReplyKind, place: Range<u64>) -> &mut PendingReply<F> {
+        let new = || PendingReply::new(kind, F::unfenced(), place);
+        self.row.extend(std::iter::once_with(new));
+        self.row.back_mut().expect("it was just added")
+    }
+
+    /// Adds a plain reply if `admit` binds its flight. `admit` also gets the flight before it.
+    #[inline(always)]
+    pub fn push_if(
+        &mut self,
+        place: Range<u64>,
+        admit: impl FnOnce(&mut F, Option<&F>) -> bool,
+    ) -> Option<&mut PendingReply<F>> {
+        self.push(ReplyKind::Plain, place);
+        let mut flights = self.row.iter_mut().map(|reply| &mut reply.flight);
+        let flight = flights.next_back()?;
+        if !admit(flight, flights.next_back().as_deref()) {
+            self.row.pop_back();
+            return None;
+        }
+        self.row.back_mut()
+    }
+
+    /// Adds an answer of the gate's own.
+    pub fn push_own(&mut self, answer: Vec<u8>, muted: bool) {
+        self.own_bytes += answer.len();
+        self.push(ReplyKind::Own(answer), 0..0).muted = muted;
+    }
+
+    /// The same in the place of the entry that was just taken from the front.
+    pub fn push_own_first(&mut self, answer: Vec<u8>) {
+        let reply = PendingReply::new(ReplyKind::Own(answer), F::unfenced(), 0..0);
+        self.row.push_front(reply);
+        self.sent += 1;
+    }
+
+    /// Notes where the last request ends: it has now come whole from the client.
+    pub fn end_last_at(&mut self, ends: u64) {
+        if let Some(last) = self.row.back_mut() {
+            last.place.end = ends;
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.row.is_empty()
+    }
+
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.is_window_full() || self.own_bytes >= OWN_BYTES_MAX
+    }
+
+    pub fn first(&self) -> Option<&PendingReply<F>> {
+        self.row.front()
+    }
+
+    pub fn last(&self) -> Option<&PendingReply<F>> {
+        self.row.back()
+    }
+
+    /// Whether the next command has to wait for the last reply.
+    pub fn ends_with_barrier(&self) -> bool {
+        self.row.back().is_some_and(|last| last.kind.is_barrier())
+    }
+
+    /// Whether all requests were sent, and none of them blocks or changes the connection.
+    pub fn is_steady(&self) -> bool {
+        self.sent == self.row.len() && !self.ends_with_barrier() && !self.window.has_borrowed()
+    }
+
+    /// Whether any reply of the server is to come.
+    pub fn awaits_server(&self) -> bool {
+        self.row.iter().any(|reply| reply.kind.is_the_servers())
+    }
+
+    /// Where the oldest request begins that has no reply.
+    pub fn unanswered_from(&self) -> Option<u64> {
+        let oldest = self.row.iter().find(|reply| reply.kind.is_the_servers());
+        oldest.map(|oldest| oldest.place.start)
+    }
+
+    /// Whether no reply of the server is to come behind the first one.
+    pub fn awaits_only_first(&self) -> bool {
+        !self.row.iter().skip(1).any(|reply| reply.kind.is_the_servers())
+    }
+
+    /// Whether the server may have got a fenced write to which it has not replied.
+    pub fn has_committed_write(&self) -> bool {
+        let mut flights = self.row.iter().map(|reply| &reply.flight);
+        flights.any(|flight| flight.is_fenced_write() && flight.is_committed())
+    }
+
+    // ---- requests
+
+    /// The flights and the places of the requests that were not sent whole.
+    #[inline]
+    pub fn unsent(&mut self) -> impl Iterator<Item = (&mut F, Range<u64>)> {
+        let unsent = self.row.range_mut(self.sent..);
+        let requests = unsent.filter(|reply| reply.kind.is_the_servers());
+        requests.map(|reply| (&mut reply.flight, reply.place.clone()))
+    }
+
+    /// Notes that the server's socket has taken `sent` bytes in all. True if the server had nothing to do
+    /// before, so that its time begins now.
+    pub fn note_sent(&mut self, sent: u64, now: Instant) -> bool {
+        let mut idle = !self
+            .row
+            .range(..self.sent)
+            .any(|reply| reply.kind.is_the_servers());
+        let mut begins = false;
+        loop {
+            let mut is_run = false;
+            for reply in self.row.range_mut(self.sent..) {
+                if reply.kind.is_the_servers() {
+                    if reply.place.end > sent {
+                        break;
+                    }
+                    reply.sent = Some(now);
+                    begins |= std::mem::take(&mut idle);
+                }
+                self.sent += 1;
+                if reply.followers > 0 {
+                    is_run = true;
+                    break;
+                }
+            }
+            if !is_run {
+                return begins;
+            }
+            self.note_run_sent(self.sent - 1, sent);
+        }
+    }
+
+    /// The first entry whose request was not sent whole.
+    pub fn next_unsent(&self) -> Option<&PendingReply<F>> {
+        self.row.get(self.next_unsent_index()?)
+    }
+
+    fn next_unsent_index(&self) -> Option<usize> {
+        (self.sent..self.row.len()).find(|index| self.row[*index].kind.is_the_servers())
+    }
+
+    /// The first entry whose request was not sent whole and may not be sent any more.
+    pub fn first_stale(&self) -> Option<&PendingReply<F>> {
+        let mut unsent = self.row.range(self.sent..);
+        unsent.find(|reply| !reply.flight.is_current())
+    }
+
+    /// Replaces the first request that was not sent whole by this answer for the client. No byte of the
+    /// request may have been sent. Returns its place: the caller has to remove these bytes from the outbox.
+    pub fn refuse_next(&mut self, answer: Vec<u8>) -> Option<Range<u64>> {
+        let index = self.next_unsent_index()?;
+        let reply = &mut self.row[index];
+        let place = reply.place.clone();
+        self.own_bytes += answer.len();
+        reply.kind = ReplyKind::Own(answer);
+        // Dropping the old flight ends it, because it has not committed.
+        reply.flight = F::unfenced();
+        self.move_requests(index + 1, |later| later - (place.end - place.start));
+        Some(place)
+    }
+
+    /// Adds the reply to a request of the gate that was put at this place, in front of all unsent ones.
+    pub fn put_first(&mut self, place: Range<u64>) {
+        let index = self.next_unsent_index().unwrap_or(self.row.len());
+        self.move_requests(index, |later| later + (place.end - place.start));
+        let reply = PendingReply::new(ReplyKind::Ignored, F::unfenced(), place);
+        self.row.insert(index, reply);
+    }
+
+    fn move_requests(&mut self, from: usize, moved: impl Fn(u64) -> u64) {
+        for later in self.row.range_mut(from..) {
+            if later.kind.is_the_servers() {
+                later.place.start = moved(later.place.start);
+                // A request that is still coming from the client has no end yet.
+                if later.place.end != STILL_COMING {
+                    later.place.end = moved(later.place.end);
+                }
+            }
+        }
+    }
+
+    /// The entries behind the last `MULTI`, from back to front.
+    pub fn behind_multi(&mut self) -> impl Iterator<Item = &mut PendingReply<F>> {
+        let backwards = self.row.iter_mut().rev();
+        backwards.take_while(|reply| !matches!(reply.kind, ReplyKind::AssumedMulti))
+    }
+
+    /// The server has refused the `MULTI` before the first entries, so each of its commands stands alone.
+    pub fn dissolve_transaction(&mut self) {
+        for reply in &mut self.row {
+            match reply.kind {
+                ReplyKind::Multi | ReplyKind::AssumedMulti => break,
+                ReplyKind::Exec => reply.kind = ReplyKind::Plain,
+                _ => reply.in_transaction = false,
+            }
+        }
+    }
+
+    /// Gives the first request that was not sent whole another flight.
+    pub fn renew_next(&mut self, mut flight: F) {
+        if let Some(index) = self.next_unsent_index() {
+            if self.row[index].kind.is_blocking() {
+                flight.count_as_idle();
+            }
+            self.row[index].flight = flight;
+        }
+    }
+
+    /// Drops the first entry whose request was not sent whole, and all entries behind it.
+    pub fn drop_unsent(&mut self) {
+        if let Some(index) = self.next_unsent_index() {
+            self.forget_unsent_followers();
+            self.row.truncate(index);
+        }
+    }
+
+    /// Drops the last entry, if its request is still coming from the client.
+    pub fn drop_half_come(&mut self) {
+        if self.row.back().is_some_and(|last| last.place.end == STILL_COMING) {
+            self.row.pop_back();
+            self.sent = self.sent.min(self.row.len());
+        }
+    }
+
+    pub fn clear(&mut self) {
+        self.row.clear();
+        self.followers = Followers::default();
+        self.sent = 0;
+    }
+
+    // ---- replies
+
+    /// Settles the replies at the front of `bytes` that are short, plain and whole. The server has got `sent`
+    /// bytes. `time` gets the time at which fenced writes were sent, and their number. With 0, it is that of a write without a
+    /// fence. Returns the length of the settled replies, and whether one of them was no error.
+    pub fn settle_short(
+        &mut self,
+        bytes: &[u8],
+        sent: u64,
+        mut time: impl FnMut(Instant, u64),
+    ) -> (usize, bool) {
+        let (mut settled, mut fine, mut count) = (0, false, 0);
+        let mut writes: Option<(Instant, u64)> = None;
+        let mut oldest_unfenced = None;
+        let mut followers = 0;
+        for reply in &mut self.row {
+            let plain = matches!(reply.kind, ReplyKind::Plain) && !reply.muted && !reply.in_transaction;
+            if !plain || reply.place.end > sent {
+                break;
+            }
+            let mut taken = 0;
+            while taken <= reply.followers
+                && let Some((len, is_fine)) = plain_reply(&bytes[settled..])
+            {
+                settled += len;
+                fine |= is_fine;
+                taken += 1;
+            }
+            if let (Some(sent), true) = (reply.sent, taken > 0 && reply.is_fenced_write()) {
+                match &mut writes {
+                    Some((at, n)) if *at == sent => *n += u64::from(taken),
+                    _ => writes
+                        .replace((sent, taken.into()))
+                        .into_iter()
+                        .for_each(|(at, n)| time(at, n)),
+                }
+            } else if reply.is_timed && taken > 0 {
+                oldest_unfenced = oldest_unfenced.or(reply.sent);
+            }
+            if taken <= reply.followers {
+                reply.followers -= taken;
+                followers += taken as usize;
+                break;
+            }
+            reply.flight.settle();
+            count += 1;
+            followers += reply.followers as usize;
+        }
+        self.followers.count -= followers;
+        self.window.note_replies(count + followers);
+        writes.into_iter().for_each(|(at, n)| time(at, n));
+        oldest_unfenced.into_iter().for_each(|at| time(at, 0));
+        self.sent = self.sent.saturating_sub(count);
+        self.row.drain(..count);
+        if self.row.is_empty() {
+            // The next entries then begin at the front again, where the memory is still in the processor's
+            // cache.
+            self.row.clear();
+            self.own_bytes = 0;
+        }
+        (settled, fine)
+    }
+
+    /// Takes the first entry, whose reply has come whole. `None` if another reply to the same command is to
+    /// come.
+    pub fn complete_first(&mut self, frame: &Frame) -> Option<PendingReply<F>> {
+        if let ReplyKind::ShardSubscriptions { confirmed, failed } = &mut self.row.front_mut()?.kind
+            && !*confirmed
+            && !*failed
+            && frame.is_error()
+        {
+            // The reply to the PING is still to come.
+            *failed = true;
+            return None;
+        }
+        self.window.note_replies(1);
+        self.pop_follower().or_else(|| self.pop())
+    }
+
+    /// Notes that the server has confirmed a subscription. Returns the command if that was its last
+    /// confirmation.
+    pub fn confirm(&mut self, confirmed_kind: SubscriptionKind) -> Option<PendingReply<F>> {
+        match &mut self.row.front_mut()?.kind {
+            ReplyKind::ShardSubscriptions { confirmed, .. } => *confirmed = true,
+            ReplyKind::Subscriptions { kind, left } if *kind == confirmed_kind => {
+                *left -= 1;
+                if *left == 0 {
+                    return self.pop();
+                }
+            }
+            _ => {}
+        }
+        None
+    }
+
+    #[inline]
+    pub fn begins_with_own(&self) -> bool {
+        self.first().is_some_and(|first| !first.kind.is_the_servers())
+    }
+
+    /// Takes the first entry if it is an answer of the gate's own. Also says whether the client wants it.
+    pub fn next_own(&mut self) -> Option<(Vec<u8>, bool)> {
+        let first = self.row.front_mut()?;
+        let ReplyKind::Own(answer) = &mut first.kind else {
+            return None;
+        };
+        Some((std::mem::take(answer), !self.pop()?.muted))
+    }
+
+    /// Takes the first entry.
+    pub fn pop(&mut self) -> Option<PendingReply<F>> {
+        let first = self.row.pop_front();
+        self.followers.count -= first.as_ref().map_or(0, |first| first.followers as usize);
+        self.sent = self.sent.saturating_sub(1);
+        if self.row.is_empty() {
+            self.own_bytes = 0;
+        }
+        first
+    }
+
+    // ---- blocking commands
+
+    /// The command that may block. Only answers of the gate and its probe can stand behind it.
+    #[inline]
+    pub fn blocking(&self) -> Option<&PendingReply<F>> {
+        let mut ends = self.first().into_iter().chain(self.last());
+        ends.find(|reply| reply.kind.is_blocking())
+    }
+
+    pub fn first_blocked_mut(&mut self) -> Option<&mut Blocked> {
+        match &mut self.row.front_mut()?.kind {
+            ReplyKind::Blocking(blocked) => Some(blocked),
+            _ => None,
+        }
+    }
+
+    /// Whether the server has got a command that may block for ever, and the gate does not try to end it yet.
+    pub fn is_blocked(&self) -> bool {
+        let first = self.first().filter(|_| self.sent > 0);
+        first.is_some_and(|first| first.kind.is_blocking()) && self.unblocking_since().is_none()
+    }
+
+    /// Since when the first command has to be ended, if it has to.
+    pub fn unblocking_since(&self) -> Option<Instant> {
+        self.first()?.kind.blocked()?.unblocking_since()
+    }
+
+    /// From now on the command that blocks has to be ended, if there is one.
+    pub fn unblock(&mut self, now: Instant) {
+        if self.is_blocked()
+            && let Some(blocked) = self.first_blocked_mut()
+        {
+            match &mut blocked.stage {
+                BlockedStage::Probing { since, .. } => *since = Some(now),
+                stage => *stage = BlockedStage::Unblocking { since: now },
+            }
+        }
+    }
+
+    /// The flight of a command that can still be cut, or else of one that blocks. If the client takes no replies, also those
+    /// of the commands that were sent, once for each resource. With `is_paused`, the next command has been cut already.
+    pub fn flights_to_watch(&self, takes_replies: bool, is_paused: bool) -> impl Iterator<Item = &F> {
+        let is_write = |reply: &&PendingReply<F>| reply.is_fenced_write();
+        let next = self.next_unsent().filter(|_| !is_paused).filter(is_write);
+        let blocked = || self.first().filter(|_| self.is_blocked()).filter(is_write);
+        let mut seen = HashSet::with_hasher(foldhash::fast::FixedState::default());
+        let unread = self.row.range(..if takes_replies { 0 } else { self.sent });
+        let unread = unread.filter(is_write).filter(move |reply| {
+            let mut resources = reply.resources.iter();
+            resources.any(|resource| seen.insert(resource.ask().name))
+        });
+        let watched = next.or_else(blocked).into_iter().chain(unread);
+        watched.map(|reply| &reply.flight)
+    }
+
+    /// Gives all replies up.
+    pub fn into_entries(self) -> impl Iterator<Item = PendingReply<F>> {
+        self.row.into_iter()
+    }
+}
+
+/// The length of a whole short reply that only settles its command, and whether it is no error.
+#[inline(always)]
+fn plain_reply(bytes: &[u8]) -> Option<(usize, bool)> {
+    const OK: &[u8] = b"+OK\r\n";
+    if bytes.starts_with(OK) {
+        return Some((OK.len(), true));
+    }
+    let text = &bytes[..short_reply(bytes)?];
+    match text {
+        b"+QUEUED\r\n" => None,
+        [b'-', error @ ..] => {
+            (!is_redirect(error) && !Frame::breaks_off(error)).then_some((text.len(), false))
+        }
+        _ => Some((text.len(), true)),
+    }
+}

@@ -1,0 +1,314 @@
+//! One pending reply: where it comes from, and what it changes.
+
+use std::ops::{BitOrAssign, Range};
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::decide::rules::redis::{Change, Identity};
+use crate::decide::rules::verdict::Claims;
+use crate::marks::keeper::Cut;
+use crate::protocols::redis::User;
+use crate::protocols::redis::command::SubscriptionKind;
+use crate::protocols::redis::credentials::LoggedIn;
+use crate::protocols::redis::session::machine::permit::Permit;
+use crate::protocols::redis::session::machine::pop::{Pop, is_built_in};
+use crate::protocols::redis::session::machine::resource::{Resource, Resources};
+use crate::wire::resp::Frame;
+use crate::wire::resp::addresses::{Awaited, Listing};
+
+/// One reply that the client still has to get, or that the gate waits for.
+#[derive(Debug)]
+pub(crate) struct PendingReply<F> {
+    pub kind: ReplyKind,
+    pub flight: F,
+    /// Where the request stands in the outbox. Its end may be [`STILL_COMING`].
+    pub place: Range<u64>,
+    /// When the server's socket had taken the last byte of the request.
+    pub sent: Option<Instant>,
+    /// The command stands in a transaction: the reply must say that it is queued.
+    pub in_transaction: bool,
+    /// So many further commands share this entry: see `runs.rs`.
+    pub followers: u32,
+    /// The client wants no reply.
+    pub muted: bool,
+    /// The command writes without a fence, and `fencegate traffic` wants its time.
+    pub is_timed: bool,
+    pub exposure: Exposure,
+    /// The resources for which the command was compared, in the order of its flight's fences. A write that is held
+    /// behind a `MULTI` has them before it has a flight.
+    pub resources: Resources,
+}
+
+/// The end of a request of which only a part has come from the client.
+pub(crate) const STILL_COMING: u64 = u64::MAX;
+
+/// The reply to a command in a transaction.
+pub(crate) const QUEUED: &[u8] = b"+QUEUED\r\n";
+
+/// Which changes of the rules could stop a write that the present ones let pass.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Exposure {
+    /// The gate compares no token for one of its keys.
+    pub lacks_token: bool,
+    /// Its token names a lock.
+    pub names_lock: bool,
+}
+
+/// From whom a reply comes, and what it changes.
+#[derive(Debug)]
+pub(crate) enum ReplyKind {
+    /// From the server, for the client. It settles its flight and changes nothing else.
+    Plain,
+    /// The same, to a command that lists servers.
+    Listing(Listing),
+    /// From the gate.
+    Own(Vec<u8>),
+    /// From the server, to a command of the gate. The client never sees it.
+    Ignored,
+    /// The same, to `CLIENT ID`.
+    ClientId,
+    /// The same, to a `PING` that finds out whether the client is authenticated.
+    AuthProbe,
+    /// The same, to the command that shows whether an unblocked one has ended: see `blocking.rs`.
+    UnblockProbe,
+    /// The same, to the gate's `AUTH` after a `RESET`.
+    Login,
+    /// The same, to a question whose whole answer the gate keeps.
+    Question,
+    Multi,
+    /// To a `MULTI` that the server is expected to accept: see `transaction.rs`.
+    AssumedMulti,
+    Exec,
+    Discard,
+    Reset,
+    Quit,
+    /// After it the server reports all commands.
+    Monitor,
+    /// After it the server sends its writes, and no replies.
+    Sync,
+    /// To a command that gives the connection a name or a user.
+    Naming(Box<Naming>),
+    /// `left` confirmations of this kind, or an error.
+    Subscriptions {
+        kind: SubscriptionKind,
+        left: u64,
+    },
+    /// An unknown number of confirmations, and then the reply to a `PING` that the gate has sent behind the
+    /// command.
+    ShardSubscriptions {
+        confirmed: bool,
+        failed: bool,
+    },
+    /// To a command that may wait for other clients.
+    Blocking(Box<Blocked>),
+}
+
+/// A command that may wait for other clients.
+#[derive(Debug)]
+pub(crate) struct Blocked {
+    pub stage: BlockedStage,
+    /// A copy, if it is one of the server's own blocking writes.
+    pub pop: Option<Pop>,
+    /// It may belong to a module that goes on with it after `CLIENT UNBLOCK`.
+    pub is_of_module: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum BlockedStage {
+    Waiting,
+    /// The gate tries to end it.
+    Unblocking {
+        since: Instant,
+    },
+    /// It has got the `error` of `CLIENT UNBLOCK`, and may run all the same. Without `since`, another client has unblocked it.
+    Probing {
+        since: Option<Instant>,
+        error: Frame,
+    },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum NamedBy {
+    SetName,
+    Auth,
+    /// It also sets the protocol's version.
+    Hello,
+}
+
+/// What a name or a user changes, once the server has accepted it.
+#[derive(Debug)]
+pub(crate) struct Naming {
+    pub changes: Vec<Change>,
+    pub by: NamedBy,
+    /// The login, if the gate keeps it for proof.
+    pub login: Option<Arc<User>>,
+    /// The login, if the listener has `clients`.
+    pub checked: Option<LoggedIn>,
+}
+
+impl ReplyKind {
+    /// Whether the reply comes from the server.
+    pub fn is_the_servers(&self) -> bool {
+        !matches!(self, ReplyKind::Own(_))
+    }
+
+    pub fn is_blocking(&self) -> bool {
+        matches!(self, Self::Blocking(_))
+    }
+
+    pub fn blocked(&self) -> Option<&Blocked> {
+        match self {
+            Self::Blocking(blocked) => Some(blocked),
+            _ => None,
+        }
+    }
+
+    /// Whether the reply consists of confirmations of subscriptions.
+    pub fn is_subscription(&self) -> bool {
+        matches!(self, Self::Subscriptions { .. } | Self::ShardSubscriptions { .. })
+    }
+
+    /// Where the reply may have the addresses of servers.
+    pub(crate) fn awaited(&self) -> Awaited {
+        match self {
+            Self::Listing(listing) => Awaited::Listing(*listing),
+            Self::Multi | Self::AssumedMulti => Awaited::Multi,
+            Self::Exec => Awaited::Exec,
+            _ => Awaited::Other,
+        }
+    }
+
+    /// Whether the next command has to wait for this reply, because the reply decides what the command means.
+    pub fn is_barrier(&self) -> bool {
+        !matches!(
+            self,
+            Self::Plain
+                | Self::Listing(_)
+                | Self::Own(_)
+                | Self::Ignored
+                | Self::ClientId
+                | Self::AssumedMulti
+                | Self::Exec
+        )
+    }
+}
+
+impl Blocked {
+    pub fn new(name: &str, pop: Option<Pop>) -> Blocked {
+        Blocked {
+            stage: BlockedStage::Waiting,
+            pop,
+            is_of_module: !is_built_in(name),
+        }
+    }
+
+    /// Since when the gate tries to end the command, if it does.
+    pub fn unblocking_since(&self) -> Option<Instant> {
+        match self.stage {
+            BlockedStage::Waiting => None,
+            BlockedStage::Unblocking { since } => Some(since),
+            BlockedStage::Probing { since, .. } => since,
+        }
+    }
+
+    pub fn unblocked_error(&self) -> Option<&Frame> {
+        match &self.stage {
+            BlockedStage::Probing { error, .. } => Some(error),
+            BlockedStage::Waiting | BlockedStage::Unblocking { .. } => None,
+        }
+    }
+
+    /// The copy of a pop that goes on waiting while a new holder comes.
+    pub fn pop_without_token(&self) -> Option<&Pop> {
+        self.pop.as_ref().filter(|pop| !pop.has_token)
+    }
+
+    /// Whether it is a pop that has to move if its resource is renamed.
+    pub fn has_pop_with_token(&self) -> bool {
+        self.pop.as_ref().is_some_and(|pop| pop.has_token)
+    }
+}
+
+impl Exposure {
+    pub fn of(claims: &Claims, write: bool, identity: &Identity) -> Exposure {
+        Exposure {
+            lacks_token: write && claims.writes_without_token(),
+            names_lock: write && identity.names_a_lock(),
+        }
+    }
+
+    pub fn is_any(self) -> bool {
+        self.lacks_token || self.names_lock
+    }
+}
+
+impl BitOrAssign for Exposure {
+    fn bitor_assign(&mut self, other: Exposure) {
+        self.lacks_token |= other.lacks_token;
+        self.names_lock |= other.names_lock;
+    }
+}
+
+impl<F> PendingReply<F> {
+    #[inline(always)]
+    pub(super) fn new(kind: ReplyKind, flight: F, place: Range<u64>) -> Self {
+        PendingReply {
+            kind,
+            flight,
+            place,
+            sent: None,
+            in_transaction: false,
+            followers: 0,
+            muted: false,
+            is_timed: false,
+            exposure: Exposure::default(),
+            resources: Resources::new(),
+        }
+    }
+
+    /// Whether the client gets the server's reply.
+    pub fn is_for_client(&self, is_error: bool) -> bool {
+        let hidden = match self.kind {
+            ReplyKind::Ignored
+            | ReplyKind::ClientId
+            | ReplyKind::AuthProbe
+            | ReplyKind::UnblockProbe
+            | ReplyKind::Login
+            | ReplyKind::Question => true,
+            ReplyKind::ShardSubscriptions { confirmed, failed } => confirmed || failed || !is_error,
+            // The gate tells the client why its command was ended.
+            ReplyKind::Blocking(ref blocked) => blocked.unblocking_since().is_some() && is_error,
+            _ => false,
+        };
+        !hidden && !self.muted
+    }
+}
+
+impl<F: Permit> PendingReply<F> {
+    #[inline]
+    pub fn is_fenced_write(&self) -> bool {
+        self.flight.is_fenced_write()
+    }
+
+    /// Whether a fenced write may still take effect after this reply, which the server gave in a module's place.
+    #[inline]
+    pub fn may_still_run(&self, frame: &Frame) -> bool {
+        let is_of_module = self.kind.blocked().is_none_or(|blocked| blocked.is_of_module);
+        frame.is_broken_off() && self.is_fenced_write() && is_of_module
+    }
+
+    /// Whether the same command may be admitted again after this cut.
+    pub fn may_pass_after(&self, cut: Cut) -> bool {
+        match cut {
+            Cut::Fenced { index } => self.resources.get(index).is_some_and(Resource::needs_no_token),
+            // A token would raise the mark that an operator has just lowered.
+            Cut::Reset => !self.resources.iter().any(Resource::has_token),
+            Cut::Stale { .. } | Cut::NotOwner => false,
+        }
+    }
+
+    /// Whether its request is a fenced write that may not be sent any more.
+    pub fn is_stale(&self) -> bool {
+        self.is_fenced_write() && !self.flight.is_current()
+    }
+}

@@ -1,0 +1,110 @@
+//! In a long pipeline, commands that need the same flight share one entry: a *run*.
+//!
+//! Until it is sent, a run's request ends with its first command. So the flight commits before the server can have
+//! any of them. The commands that the socket has not taken whole are split off at once, with a flight that has to
+//! commit anew. Thus each command is compared when it is sent, as a single one is.
+
+use std::collections::VecDeque;
+
+use super::{PendingReplies, PendingReply, Permit, ReplyKind};
+
+/// What the row knows about the commands behind the first ones of its runs.
+#[derive(Debug, Default)]
+pub(super) struct Followers {
+    pub(super) count: usize,
+    /// The lengths of those that were not sent, in their order.
+    pub(super) unsent: VecDeque<u32>,
+}
+
+impl<F: Permit> PendingReplies<F> {
+    /// The number of commands that wait for a reply.
+    #[inline]
+    pub(super) fn commands(&self) -> usize {
+        self.row.len() + self.followers.count
+    }
+
+    /// In a short pipeline, each write keeps its own flight, so that the metrics count it.
+    #[inline]
+    pub fn takes_runs(&self) -> bool {
+        self.commands() >= RUNS_FROM
+    }
+
+    /// Adds a command of this length to the last entry. That must be plain, and its request must stand right before the
+    /// command in the outbox.
+    #[inline(always)]
+    pub fn extend_last(&mut self, len: u32) {
+        if let Some(last) = self.row.back_mut() {
+            last.followers += 1;
+            self.followers.count += 1;
+            self.followers.unsent.push_back(len);
+        }
+    }
+
+    /// The first command of the run at `index` was sent, and the socket has taken `sent` bytes in all.
+    #[inline(never)]
+    pub(super) fn note_run_sent(&mut self, index: usize, sent: u64) {
+        let run = &mut self.row[index];
+        let mut left = run.followers;
+        while left > 0
+            && let Some(len) =
+                (self.followers.unsent).pop_front_if(|len| run.place.end + u64::from(*len) <= sent)
+        {
+            run.place.end += u64::from(len);
+            left -= 1;
+        }
+        self.split_off(index, left);
+    }
+
+    /// Lets the next request stand alone, so that it can be refused or admitted again.
+    pub fn isolate_next(&mut self) {
+        if let Some(index) = self.next_unsent_index() {
+            self.split_off(index, self.row[index].followers);
+        }
+    }
+
+    /// Makes a new run of the last `count` commands of this one. They are the first followers that were not sent.
+    fn split_off(&mut self, index: usize, count: u32) {
+        if count == 0 {
+            return;
+        }
+        let len = self.followers.unsent.pop_front();
+        let len = len.expect("each follower has a length until it is sent");
+        let run = &mut self.row[index];
+        let mut rest = run.twin();
+        rest.place.start = run.place.end;
+        rest.place.end = run.place.end + u64::from(len);
+        rest.followers = count - 1;
+        rest.sent = None;
+        run.followers -= count;
+        self.followers.count -= 1;
+        self.row.insert(index + 1, rest);
+    }
+
+    /// Takes one command from a run at the front. The run keeps its flight until its last reply.
+    pub(super) fn pop_follower(&mut self) -> Option<PendingReply<F>> {
+        let run = self.row.front_mut().filter(|first| first.followers > 0)?;
+        run.followers -= 1;
+        self.followers.count -= 1;
+        Some(run.twin())
+    }
+
+    /// The entries at the end of the row, from the first unsent one on, were dropped.
+    pub(super) fn forget_unsent_followers(&mut self) {
+        self.followers.count -= self.followers.unsent.len();
+        self.followers.unsent.clear();
+    }
+}
+
+impl<F: Permit> PendingReply<F> {
+    /// An entry for another command of this run. Its flight has not committed.
+    fn twin(&self) -> PendingReply<F> {
+        PendingReply {
+            sent: self.sent,
+            is_timed: self.is_timed,
+            resources: self.resources.clone(),
+            ..PendingReply::new(ReplyKind::Plain, self.flight.twin(), self.place.clone())
+        }
+    }
+}
+
+const RUNS_FROM: usize = 64;

@@ -1,0 +1,77 @@
+//! How many commands of a connection may be under way at once.
+//!
+//! Each full window costs a round trip. But Redis keeps the replies that a client doesn't read, and a new holder waits
+//! until they have passed the gate. So the window for commands whose replies may be large grows only as replies pass.
+
+use super::{PendingReplies, PendingReply, Permit};
+
+#[derive(Debug)]
+pub(super) struct Window {
+    /// The limit on commands, unless the last one is a fenced write, or is only queued in a transaction.
+    commands: usize,
+    /// The limit on entries of the row. The shell borrows the memory for those above [`WINDOW_MIN`].
+    entries: usize,
+}
+
+impl Default for Window {
+    fn default() -> Window {
+        Window {
+            commands: WINDOW_MIN,
+            entries: WINDOW_MIN,
+        }
+    }
+}
+
+impl Window {
+    #[inline]
+    pub(super) fn note_replies(&mut self, count: usize) {
+        self.commands = (self.commands + count * GROWTH).min(WINDOW_MAX);
+    }
+
+    #[inline]
+    pub(super) fn has_borrowed(&self) -> bool {
+        self.entries > WINDOW_MIN
+    }
+}
+
+impl<F: Permit> PendingReplies<F> {
+    #[inline]
+    pub(super) fn is_window_full(&self) -> bool {
+        self.commands() >= WINDOW_MIN && (self.has_all_commands() || self.row.len() >= self.window.entries)
+    }
+
+    fn has_all_commands(&self) -> bool {
+        let has_small_reply = self
+            .last()
+            .is_some_and(|last| last.is_fenced_write() || last.in_transaction);
+        self.commands()
+            >= if has_small_reply {
+                WINDOW_MAX
+            } else {
+                self.window.commands
+            }
+    }
+
+    /// Doubles a row that limits the window, if `borrow` gets so many bytes for it.
+    #[inline]
+    pub fn widen(&mut self, borrow: impl FnOnce(usize) -> bool) {
+        let entries = self.window.entries;
+        if self.row.len() >= entries
+            && !self.has_all_commands()
+            && borrow(entries * size_of::<PendingReply<F>>())
+        {
+            self.window.entries *= 2;
+        }
+    }
+
+    /// Frees the borrowed memory. The row must be empty.
+    pub fn narrow(&mut self) {
+        self.row.shrink_to_fit();
+        self.window.entries = WINDOW_MIN;
+    }
+}
+
+const WINDOW_MIN: usize = 512;
+const WINDOW_MAX: usize = 32 * 1024;
+/// Each reply makes room for so many further commands.
+const GROWTH: usize = 64;

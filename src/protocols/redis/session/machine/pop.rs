@@ -1,0 +1,84 @@
+//! A copy of a blocking pop, with which the pop can begin again.
+
+use std::time::{Duration, Instant};
+
+use crate::protocols::redis::command::lower;
+use crate::wire::resp::write_command;
+
+/// A copy of one of the server's own blocking writes.
+#[derive(Debug)]
+pub(crate) struct Pop {
+    words: Vec<Vec<u8>>,
+    /// The gate compares a token for each of its keys.
+    pub has_token: bool,
+    /// Which word is the timeout.
+    timeout_at: usize,
+    is_in_ms: bool,
+    /// `None` if it waits for ever.
+    deadline: Option<Instant>,
+}
+
+impl Pop {
+    /// `None` for other commands, for a malformed timeout, and for a command that is too large to keep.
+    pub fn of(name: &str, words: &[&[u8]], has_token: bool, now: Instant) -> Option<Pop> {
+        let (timeout_at, is_in_ms) = match name {
+            "blpop" | "brpop" | "brpoplpush" | "blmove" | "bzpopmin" | "bzpopmax" => (words.len() - 1, false),
+            "blmpop" | "bzmpop" => (1, false),
+            "xreadgroup" => (value_of_block(words)?, true),
+            _ => return None,
+        };
+        let number: f64 = str::from_utf8(words.get(timeout_at)?).ok()?.parse().ok()?;
+        let timeout = Duration::try_from_secs_f64(if is_in_ms { number / 1000.0 } else { number }).ok()?;
+        let size: usize = words.iter().map(|word| word.len() + size_of::<Vec<u8>>()).sum();
+        (size <= BYTES_MAX).then(|| Pop {
+            words: words.iter().map(|word| word.to_vec()).collect(),
+            has_token,
+            timeout_at,
+            is_in_ms,
+            deadline: now.checked_add(timeout).filter(|_| !timeout.is_zero()),
+        })
+    }
+
+    pub fn time_left(&self, now: Instant) -> Option<Duration> {
+        Some(self.deadline?.saturating_duration_since(now))
+    }
+
+    /// The command with the rest of its timeout. `None` if that is over.
+    pub fn rest(mut self, now: Instant) -> Option<Vec<u8>> {
+        match self.time_left(now).map(|left| left.as_millis()) {
+            // Some servers round a millisecond down to 0, which means for ever.
+            Some(0 | 1) => return None,
+            Some(ms) if self.is_in_ms => self.words[self.timeout_at] = ms.to_string().into(),
+            Some(ms) => self.words[self.timeout_at] = format!("{}.{:03}", ms / 1000, ms % 1000).into(),
+            None => {}
+        }
+        let mut command = Vec::new();
+        write_command(&mut command, self.words.iter().map(Vec::as_slice));
+        Some(command)
+    }
+}
+
+/// Whether the server itself runs this blocking command.
+pub fn is_built_in(name: &str) -> bool {
+    matches!(name, "blpop" | "brpop" | "brpoplpush" | "blmove" | "blmpop")
+        || matches!(
+            name,
+            "bzpopmin" | "bzpopmax" | "bzmpop" | "xread" | "xreadgroup" | "wait" | "waitaof"
+        )
+}
+
+/// Where the timeout of an `XREADGROUP` stands. A group or a consumer can have the name of an option.
+fn value_of_block(words: &[&[u8]]) -> Option<usize> {
+    let (mut at, mut found) = (1, None);
+    loop {
+        match &lower(words.get(at)?)[..] {
+            b"streams" => return found,
+            b"block" => found = Some(at + 1),
+            b"group" => at += 2,
+            _ => {}
+        }
+        at += 1;
+    }
+}
+
+const BYTES_MAX: usize = 256 * 1024;

@@ -1,0 +1,259 @@
+//! What a client has set for its connection: its token, whether it wants replies, and its transaction.
+
+use super::pending::{Exposure, ReplyKind};
+use crate::decide::rules::redis::{Identity, Place};
+use crate::decide::rules::verdict::{Claims, Objection};
+use crate::observe::statement::Stated;
+use crate::protocols::redis::credentials::LoggedIn;
+
+/// The client's settings. Those that the server has to accept are noted after its reply.
+#[derive(Debug, Default)]
+pub(crate) struct Profile {
+    pub(super) login: Login,
+    /// The tokens that the connection presents.
+    pub identity: Identity,
+    /// It has presented a token at some time. Then it may use the connections that are reserved for fenced
+    /// writes.
+    pub is_holder: bool,
+    /// It has sent `FENCE REPORT ON`, and all its writes since have had a fence.
+    pub(super) wants_fencing: bool,
+    /// It has sent `FENCE REPORT OUTAGES`.
+    pub(super) wants_outages: bool,
+    pub transaction: Option<Transaction>,
+    pub(super) replies: Replies,
+}
+
+/// The client's login at the gate.
+#[derive(Debug, Default)]
+pub(super) enum Login {
+    /// The listener has no `clients`.
+    #[default]
+    NotNeeded,
+    Missing,
+    Accepted(LoggedIn),
+}
+
+/// `CLIENT REPLY`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Replies {
+    #[default]
+    On,
+    SkipNext,
+    Off,
+}
+
+/// The commands between `MULTI` and `EXEC`.
+#[derive(Debug, Default)]
+pub(crate) struct Transaction {
+    stage: TransactionStage,
+    /// It has sent `FENCE ENFORCED`, so no rule that only observes may take one of its commands.
+    pub(super) needs_enforcing: bool,
+    /// The claims of the commands, each with the token that the connection had then.
+    pub(super) claims: Claims,
+    /// How much memory the claims need.
+    pub(super) held: usize,
+    /// One of the commands with claims may change something.
+    pub(super) write: bool,
+    pub(super) exposure: Exposure,
+    /// One of the commands could block if it stood outside a transaction.
+    pub(super) may_block: bool,
+    pub(super) is_timed: bool,
+    /// The shell has told a stop to wait for it.
+    pub is_tracked: bool,
+    has_commands: bool,
+    fences: usize,
+}
+
+#[derive(Debug, Default)]
+enum TransactionStage {
+    #[default]
+    Open,
+    /// A command has failed, so the transaction must not be executed.
+    Aborted,
+    /// The same, and this was the gate's first refusal, as the client got it.
+    Refused(Box<[u8]>),
+}
+
+/// How many times a transaction may have `FENCE`.
+const FENCES_MAX: usize = 100_000;
+
+/// About the memory for a claim, without its name.
+const CLAIM_BYTES: usize = 128;
+
+impl Profile {
+    /// `RESET`.
+    pub fn reset(&mut self) {
+        *self = Profile {
+            is_holder: self.is_holder,
+            login: match self.login {
+                Login::NotNeeded => Login::NotNeeded,
+                Login::Missing | Login::Accepted(_) => Login::Missing,
+            },
+            ..Profile::default()
+        };
+    }
+
+    /// Who the client says it is.
+    pub fn stated(&self) -> Stated {
+        self.stated_with(&self.identity)
+    }
+
+    /// The same for the tokens that it will have later.
+    pub fn stated_with(&self, identity: &Identity) -> Stated {
+        let mut stated = Stated::of(identity.holder(), identity.lock());
+        if let Login::Accepted(login) = &self.login {
+            stated.set_login(&login.client.name);
+        }
+        stated
+    }
+
+    #[inline]
+    pub fn is_reader(&self) -> bool {
+        matches!(&self.login, Login::Accepted(login) if login.client.is_read_only)
+    }
+
+    /// Whether the connection has yet to log in at the gate.
+    #[inline]
+    pub fn is_stranger(&self) -> bool {
+        matches!(self.login, Login::Missing)
+    }
+
+    /// Our libraries send `FENCE ENFORCED`. Only a refusal tells them that the transaction has not run.
+    pub fn reads_refusals(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|open| open.needs_enforcing)
+    }
+
+    /// `CLIENT REPLY SKIP`.
+    pub fn skip_next_reply(&mut self) {
+        if self.replies == Replies::On {
+            self.replies = Replies::SkipNext;
+        }
+    }
+
+    /// Whether the client wants no reply to the next command, whose reply is of this kind. As with Redis, it
+    /// always gets confirmations of subscriptions, and `RESET` turns replies on before its own reply.
+    pub fn mutes(&mut self, kind: &ReplyKind) -> bool {
+        match self.replies {
+            Replies::On => false,
+            Replies::SkipNext => {
+                self.replies = Replies::On;
+                !kind.is_subscription()
+            }
+            Replies::Off => !kind.is_subscription() && !matches!(kind, ReplyKind::Reset),
+        }
+    }
+
+    /// A command was refused. If there is a transaction, it must not be executed.
+    pub fn abort_transaction(&mut self) {
+        if let Some(transaction) = &mut self.transaction {
+            transaction.abort();
+        }
+    }
+
+    /// The transaction is over, and a token that was presented only for it counts no more.
+    pub fn end_transaction(&mut self) {
+        self.transaction = None;
+        self.identity.end_transaction();
+    }
+}
+
+impl Transaction {
+    pub fn abort(&mut self) {
+        if matches!(self.stage, TransactionStage::Open) {
+            self.stage = TransactionStage::Aborted;
+        }
+    }
+
+    /// The gate has answered a command with this error.
+    pub fn refuse(&mut self, error: &[u8]) {
+        if !matches!(self.stage, TransactionStage::Refused(_)) {
+            self.stage = TransactionStage::Refused(error.into());
+        }
+    }
+
+    /// The answer to `EXEC`, if the transaction is aborted.
+    pub fn abort_error(&self) -> Option<Vec<u8>> {
+        match &self.stage {
+            TransactionStage::Open => None,
+            TransactionStage::Aborted => Some(Transaction::aborted_by(b"")),
+            TransactionStage::Refused(refusal) => Some(Transaction::aborted_by(refusal)),
+        }
+    }
+
+    /// The answer to an `EXEC` after this refusal. Some clients show only this error, so it has the reason.
+    pub fn aborted_by(refusal: &[u8]) -> Vec<u8> {
+        let start = &b"-EXECABORT Transaction discarded because of previous errors."[..];
+        match refusal {
+            [b'-', line @ ..] => [start, b" ", line].concat(),
+            _ => [start, b"\r\n"].concat(),
+        }
+    }
+
+    /// A command goes to the server, which queues it.
+    pub fn note_command(&mut self) {
+        self.has_commands = true;
+    }
+
+    /// Counts a `FENCE`. False if there are too many.
+    pub fn count_fence(&mut self) -> bool {
+        self.fences += 1;
+        self.fences <= FENCES_MAX
+    }
+
+    /// Where a `FENCE` stands that comes now.
+    pub fn place(&self) -> Place {
+        if self.has_commands {
+            Place::Later
+        } else {
+            Place::First
+        }
+    }
+
+    /// Adds a command with these claims. Conflicts with the claims of other commands count at `EXEC`.
+    ///
+    /// # Errors
+    /// The transaction has become too large, so the command must be refused.
+    pub fn add(&mut self, claims: &Claims, write: bool) -> Result<(), Objection> {
+        self.write |= write && claims.enforced().next().is_some();
+        let known = self.claims.all().len();
+        let added = self.claims.absorb(claims);
+        for claim in (known..).map_while(|index| self.claims.get(index)) {
+            self.held += CLAIM_BYTES + claim.resource.len();
+        }
+        added
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skipped_reply_is_one_reply() {
+        let mut profile = Profile::default();
+        profile.skip_next_reply();
+        assert!(profile.mutes(&ReplyKind::Plain));
+        assert!(!profile.mutes(&ReplyKind::Plain));
+        profile.replies = Replies::Off;
+        // SKIP does nothing while all replies are off. It must not drop the first reply after they are turned
+        // on again.
+        profile.skip_next_reply();
+        assert!(profile.mutes(&ReplyKind::Plain));
+        profile.replies = Replies::On;
+        assert!(!profile.mutes(&ReplyKind::Plain));
+    }
+
+    #[test]
+    fn a_reset_ends_the_transaction_and_takes_the_token() {
+        let mut profile = Profile {
+            is_holder: true,
+            transaction: Some(Transaction::default()),
+            ..Profile::default()
+        };
+        profile.replies = Replies::Off;
+        assert!(!profile.mutes(&ReplyKind::Reset), "its own reply comes");
+        profile.reset();
+        assert!(profile.transaction.is_none() && profile.replies == Replies::On);
+        assert!(profile.is_holder, "the connection to the server is the same");
+    }
+}

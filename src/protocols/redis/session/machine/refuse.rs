@@ -1,0 +1,220 @@
+//! Answers commands without the server. Such an answer keeps its place among the replies.
+//!
+//! With `disconnects_in_outages`, a client sees an outage as a lost connection. Libraries connect again after that,
+//! but workers exit at an error reply. Libraries also repeat each command that has no reply, so the client first gets
+//! the replies to all commands that the server has run.
+
+use super::command::{Command, Next, NotSent, Role};
+use super::context::{Context, Event};
+use super::input::{Disposition, Extent};
+use super::pending::ReplyKind;
+use super::server::Auth;
+use super::{End, Machine, Stop};
+use crate::base::Reason;
+use crate::decide::rules::Scope;
+use crate::decide::rules::redis::NEEDS_FENCE;
+use crate::gate::admission::Refusal;
+use crate::protocols::redis::error_reply::ErrorReply;
+use crate::wire::resp::{BULK_BYTES_MAX, ProtocolError, WORDS_MAX, write_error};
+
+impl<C: Context> Machine<'_, C> {
+    /// Decides what becomes of a command that a stage has not let through.
+    #[cold]
+    pub(super) fn reject(
+        &mut self,
+        command: &Command<C::Flight>,
+        words: &[&[u8]],
+        not_sent: NotSent,
+    ) -> Result<Next, End> {
+        Ok(match not_sent {
+            NotSent::End(end) => return Err(end),
+            not_sent if matches!(command.role, Role::Exec { .. }) => self.refuse_exec(not_sent),
+            NotSent::Refused(error) if let Some(retry) = self.retry_pop(command, &error) => retry,
+            NotSent::Refused(error) => {
+                self.report_refused(command, words);
+                let error = self.name_cause(*error, command, words);
+                self.refuse(&error);
+                Next::Done(Disposition::Answered)
+            }
+            NotSent::Error(text) => {
+                self.report_refused(command, words);
+                let mut answer = Vec::new();
+                write_error(&mut answer, &text);
+                self.answered(answer)
+            }
+            NotSent::AwaitsReplies => self.await_replies(),
+            NotSent::NeedsMore => self.await_rest(command.extent),
+        })
+    }
+
+    /// Rules that only observe count a refused command too.
+    fn report_refused(&mut self, command: &Command<C::Flight>, words: &[&[u8]]) {
+        if let Some((name, kind)) = command.judged() {
+            let act = self.config.act(name, kind, &self.profile.identity);
+            let keys = command.keys.of(words, kind.write);
+            self.context
+                .report_command(&act, keys, &self.notes.claims, &self.profile, false);
+        }
+    }
+
+    /// Adds the command and the key to its refusal.
+    fn name_cause(&self, mut error: ErrorReply, command: &Command<C::Flight>, words: &[&[u8]]) -> ErrorReply {
+        let Some((name, kind)) = command.judged() else {
+            return error;
+        };
+        let rules = self.config.rules;
+        let scope = error.rule.map(|rule| rules.former.scope(&rules.rules[rule]));
+        if error.refusal.reason == Reason::MissingToken && scope == Some(Scope::Transaction) {
+            error.refusal.detail = NEEDS_FENCE.into();
+        }
+        let act = self.config.act(name, kind, &self.profile.identity);
+        let Refusal { reason, resource, .. } = &error.refusal;
+        let refused = (*reason, error.rule, resource.as_deref());
+        let key = rules.refused_key(&act, command.keys.of(words, kind.write), refused);
+        error.has_undeclared_keys = kind.undeclared;
+        error.for_command(name).for_key(key)
+    }
+
+    /// Any reply tells whether the client is authenticated, so a `PING` is sent only if none is to come.
+    fn await_replies(&mut self) -> Next {
+        if !self.pending.awaits_server() {
+            self.send_own(ReplyKind::AuthProbe, &[b"PING"]);
+        }
+        Next::Done(Disposition::Postponed)
+    }
+
+    /// A large command can't be decided with the part that has come.
+    fn await_rest(&mut self, extent: Extent) -> Next {
+        let (detail, disposition) = match (self.server.auth, extent) {
+            (Auth::Unknown, _) => return self.await_replies(),
+            (Auth::Accepted, Extent::Part { may_grow: true, .. }) => {
+                return Next::Done(Disposition::NeedsMore);
+            }
+            (Auth::Accepted, _) => (KEYS_COME_LATE, Disposition::Answered),
+            // A client without the password must not fill the gate's memory.
+            (Auth::Required, _) => (LARGE_BEFORE_LOGIN, Disposition::NeedsMore),
+        };
+        self.refuse(&ErrorReply::new(Reason::BadRequest, detail));
+        self.is_ending |= self.server.auth == Auth::Required;
+        Next::Done(disposition)
+    }
+
+    /// The detail begins with the words of Redis. The server's own limits may be higher than the gate's.
+    #[cold]
+    pub(super) fn refuse_unreadable(&mut self, error: ProtocolError) {
+        let hint = match error {
+            ProtocolError::Count => {
+                format!("; the gate takes at most {WORDS_MAX} words, so split the command")
+            }
+            ProtocolError::Length => format!("; the gate takes at most {BULK_BYTES_MAX} bytes in a word"),
+            ProtocolError::LongInline => "; send the command as an array".into(),
+            _ => String::new(),
+        };
+        self.is_ending = true;
+        self.refuse(&ErrorReply::new(
+            Reason::BadRequest,
+            format!("Protocol error: {error}{hint}"),
+        ));
+    }
+
+    /// Refuses a command that no rule decides about. A listener that only observes logs the refusal, and goes on.
+    pub(super) fn object(&mut self, error: ErrorReply) -> Result<(), NotSent> {
+        if !self.config.rules.former.only_observes {
+            return Err(error.into());
+        }
+        self.context.report(Event::Refused {
+            error: &error,
+            profile: &self.profile,
+            is_observed: true,
+        });
+        Ok(())
+    }
+
+    /// Answers the next command.
+    pub fn answer(&mut self, answer: Vec<u8>) {
+        // After an outage, the client would take it for the reply to an earlier command.
+        if self.outage.is_none() {
+            let muted = self.profile.mutes(&ReplyKind::Plain);
+            self.pending.push_own(answer, muted);
+        }
+    }
+
+    pub(super) fn answered(&mut self, answer: impl Into<Vec<u8>>) -> Next {
+        self.answer(answer.into());
+        Next::Done(Disposition::Answered)
+    }
+
+    /// Refuses the next command. That aborts a transaction.
+    pub fn refuse(&mut self, error: &ErrorReply) {
+        let Some(answer) = self.error_for(error) else {
+            return;
+        };
+        if let Some(transaction) = &mut self.profile.transaction {
+            transaction.refuse(&answer);
+        }
+        self.answer(answer);
+        // An `ASKING` before the refused command must not count for the next one.
+        let asking_ends = self.server.asking_at.take().map(|at| at + ASKING_BYTES);
+        if asking_ends == Some(self.outbox.end()) && self.profile.transaction.is_none() {
+            self.send_own(ReplyKind::Ignored, &[b"PING"]);
+        }
+        self.is_ending |= error.refusal.reason == Reason::NotOwner && self.context.has_new_keeper();
+    }
+
+    /// Reports a refusal, and gives the error for the client. `None` in an outage: then the connection ends
+    /// after the earlier replies, and the caller must send neither this command nor a later one.
+    pub fn error_for(&mut self, error: &ErrorReply) -> Option<Vec<u8>> {
+        self.context.report(Event::Refused {
+            error,
+            profile: &self.profile,
+            is_observed: false,
+        });
+        let line = error.line(error.rule.map(|rule| &*self.config.rules.rules[rule].name));
+        if !self.config.disconnects_in_outages || self.profile.reads_refusals() || !self.is_outage(error) {
+            return Some(line);
+        }
+        self.outage = Some(line);
+        self.is_ending = true;
+        None
+    }
+
+    fn is_outage(&self, error: &ErrorReply) -> bool {
+        let resource = error.refusal.resource.as_deref();
+        match error.refusal.reason {
+            Reason::UpstreamUnreachable => !error.is_misconfigured,
+            Reason::NotOwner | Reason::StoreUnavailable => true,
+            Reason::Draining => {
+                self.stop != Stop::No || resource.is_some_and(|name| self.context.is_recovering(name))
+            }
+            // The client must learn that its command may still run.
+            Reason::UpstreamFailed | Reason::UpstreamTimeout => false,
+            Reason::StaleToken
+            | Reason::MissingToken
+            | Reason::MalformedToken
+            | Reason::StepTooLarge
+            | Reason::UnknownToken
+            | Reason::WrongLock
+            | Reason::UnmatchedWrite
+            | Reason::NotAllowed
+            | Reason::Overloaded
+            | Reason::BadRequest
+            | Reason::AmbiguousPath
+            | Reason::MethodOverride
+            | Reason::UpgradeRefused => false,
+        }
+    }
+
+    /// The outage that ends the connection, for a client that has asked for it. None of the client's unanswered commands
+    /// may have reached the server.
+    pub fn outage_to_push(&self) -> Option<&[u8]> {
+        let is_complete = self.pending.is_empty() && self.reader.is_between_replies();
+        let outage = self.outage.as_deref();
+        outage.filter(|_| is_complete && self.profile.wants_outages)
+    }
+}
+
+const ASKING_BYTES: u64 = b"*1\r\n$6\r\nASKING\r\n".len() as u64;
+const KEYS_COME_LATE: &str =
+    "the command's keys are not all within its first 16 MiB, and a rule needs them; split it";
+const LARGE_BEFORE_LOGIN: &str =
+    "Protocol error: unauthenticated multibulk length; log in before a large command";

@@ -1,0 +1,173 @@
+//! The first stage: refuses what this client may not send, whatever the rules say. It also has the logins of a listener
+//! with `clients`.
+
+use super::command::{Command, Need, Next, NotSent, Purpose, Role, Stage, Step};
+use super::context::{Context, Notice};
+use super::input::Disposition;
+use super::profile::Login;
+use super::server::{Link, Mode};
+use super::{End, Machine};
+use crate::base::Reason;
+use crate::gate::ONLY_READS;
+use crate::protocols::redis::command::{ConnectionCommand, SubscriptionKind, lower};
+use crate::protocols::redis::credentials::{LoggedIn, TOUCHES_SECRETS, login_in, touches_secrets};
+use crate::protocols::redis::error_reply::ErrorReply;
+use crate::protocols::redis::sentinel::{NO_SENTINEL, asks_for_addresses, may_be_an_event};
+use crate::wire::resp::write_command;
+
+impl<C: Context> Machine<'_, C> {
+    pub(super) fn screen(&mut self, command: &mut Command<C::Flight>, words: &[&[u8]]) -> Step {
+        let is_whole = command.extent.is_whole();
+        let known = ConnectionCommand::read(words);
+        match (self.server.mode, known) {
+            (Mode::Replica, Some(ConnectionCommand::ReplicaAck)) if is_whole => {
+                return Ok(self.pass_ack(words));
+            }
+            (Mode::Replica, _) => {
+                self.log(Notice::CommandOfReplica);
+                return Err(End::Gone.into());
+            }
+            (Mode::Monitor, Some(ConnectionCommand::Quit | ConnectionCommand::Reset)) => {}
+            (Mode::Monitor, _) => return Err(ErrorReply::new(Reason::NotAllowed, AFTER_MONITOR).into()),
+            (Mode::Commands | Mode::Subscribed(_), _) => {}
+        }
+        if self.profile.is_stranger() && !(is_whole && known.is_some_and(suits_a_stranger)) {
+            return self.answer_stranger(known.filter(|_| is_whole));
+        }
+        if self.profile.is_reader() && known.is_some_and(|known| !suits_a_reader(known, words)) {
+            return Err(only_reads(words[0]));
+        }
+        if self.config.has_credentials && touches_secrets(words, is_whole) {
+            return Err(ErrorReply::new(Reason::NotAllowed, TOUCHES_SECRETS).into());
+        }
+        let Some(shows_addresses) = self.shows_addresses(known, words) else {
+            return Ok(Next::Wait(Need::Table, Stage::Screen));
+        };
+        if shows_addresses {
+            let error = ErrorReply::new(Reason::NotAllowed, NO_SENTINEL);
+            self.object(error.for_command(&String::from_utf8_lossy(words[0])))?;
+        }
+        match known {
+            Some(known) if is_whole => self.interpret(command, known, words),
+            None if !words.is_empty() => {
+                let is_prefix = words[0].eq_ignore_ascii_case(b"asking");
+                let purpose = if is_prefix {
+                    Purpose::Prefix
+                } else {
+                    Purpose::Other
+                };
+                Ok(self.with_server(purpose, Stage::Keys))
+            }
+            // Only the server can tell whether this client may send so much.
+            _ if self.server.link == Link::Closed => {
+                command.role = Role::Connection;
+                Ok(Next::Wait(Need::Server(Purpose::Other), Stage::Screen))
+            }
+            _ => Err(NotSent::NeedsMore),
+        }
+    }
+
+    /// Goes on with this stage, once the server's connection is ready for such a command.
+    #[inline]
+    pub(super) fn with_server(&self, purpose: Purpose, stage: Stage) -> Next {
+        match self.server.is_ready_for(purpose, self.profile.is_holder) {
+            true => Next::Go(stage),
+            false => Next::Wait(Need::Server(purpose), stage),
+        }
+    }
+
+    /// A replica only reports how far it has come.
+    fn pass_ack(&mut self, words: &[&[u8]]) -> Next {
+        self.outbox.queue(|out| write_command(out, words.iter().copied()));
+        Next::Done(Disposition::Answered)
+    }
+
+    /// Whether the client would learn addresses that the gate doesn't translate. `None` if only the table can tell.
+    fn shows_addresses(&self, known: Option<ConnectionCommand<'_>>, words: &[&[u8]]) -> Option<bool> {
+        use SubscriptionKind::{PatternSubscribe, Subscribe};
+        match known {
+            None => Some(asks_for_addresses(words)),
+            Some(ConnectionCommand::Subscription(Subscribe | PatternSubscribe, _))
+                if words[1..].iter().any(|name| may_be_an_event(name)) =>
+            {
+                Some(self.server.table.as_ref()?.knows(b"sentinel"))
+            }
+            Some(_) => Some(false),
+        }
+    }
+
+    // ---- logins at the gate
+
+    /// No command of a client without a login reaches the server.
+    fn answer_stranger(&mut self, known: Option<ConnectionCommand<'_>>) -> Step {
+        match known {
+            Some(ConnectionCommand::Quit) => {
+                self.is_ending = true;
+                Ok(self.answered(b"+OK\r\n"))
+            }
+            Some(ConnectionCommand::Reset) => {
+                self.profile.reset();
+                Ok(self.answered(b"+RESET\r\n"))
+            }
+            _ => Err(self.refuse_stranger()),
+        }
+    }
+
+    pub fn refuse_stranger(&mut self) -> NotSent {
+        self.log(Notice::CommandWithoutLogin);
+        NotSent::Error("NOAUTH Authentication required.".into())
+    }
+
+    /// Checks the login of an `AUTH` or a `HELLO`, if the listener has `clients`.
+    pub(super) fn check_login(&self, words: &[&[u8]]) -> Result<Option<LoggedIn>, NotSent> {
+        if !self.config.checks_logins {
+            return Ok(None);
+        }
+        let checked = self.context.check_login(login_in(words), true);
+        checked.map(Some).ok_or(NotSent::Error(WRONG_PASSWORD.into()))
+    }
+
+    /// Ends a connection that would not get in under the present configuration. A client library then connects and logs in again.
+    pub(super) fn check_login_again(&mut self) {
+        let user = match std::mem::take(&mut self.profile.login) {
+            Login::Accepted(earlier) => Some(earlier.user),
+            Login::NotNeeded | Login::Missing => None,
+        };
+        if self.config.checks_logins {
+            let checked = self.context.check_login(user, false);
+            self.profile.login = checked.map_or(Login::Missing, Login::Accepted);
+        }
+        self.is_ending |= self.profile.is_stranger() && self.server.link != Link::Closed
+            || self.profile.is_reader() && matches!(self.server.mode, Mode::Replica | Mode::Monitor);
+    }
+}
+
+/// A login, and the commands that the gate answers itself: `hold` sends its token before the job logs in.
+fn suits_a_stranger(known: ConnectionCommand<'_>) -> bool {
+    use ConnectionCommand::{Auth, ClientReply, Fence, Hello};
+    matches!(
+        known,
+        Auth(_) | Hello { user: Some(_), .. } | Fence | ClientReply(_)
+    )
+}
+
+/// A reader must not disturb or watch other connections.
+fn suits_a_reader(known: ConnectionCommand<'_>, words: &[&[u8]]) -> bool {
+    const OWN: &str = "caching getname getredir help id info no-touch setinfo tracking trackinginfo";
+    match (known, words) {
+        (ConnectionCommand::Monitor | ConnectionCommand::Sync, _) => false,
+        (ConnectionCommand::Harmless, [first, second, ..]) if first.eq_ignore_ascii_case(b"client") => {
+            OWN.split(' ').any(|own| own.as_bytes() == &lower(second)[..])
+        }
+        _ => !words[0].eq_ignore_ascii_case(b"replconf"),
+    }
+}
+
+/// The refusal of a reader's command.
+pub(super) fn only_reads(name: &[u8]) -> NotSent {
+    let error = ErrorReply::new(Reason::NotAllowed, ONLY_READS);
+    error.for_command(&String::from_utf8_lossy(&lower(name))).into()
+}
+
+const AFTER_MONITOR: &str = "only QUIT and RESET are allowed after MONITOR";
+const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";

@@ -1,0 +1,274 @@
+//! The stage that puts a command into the outbox, and gives it a place among the pending replies. The shell writes the
+//! outbox to the socket, and lets each flight commit.
+
+use std::mem::{replace, take};
+use std::ops::Range;
+use std::time::Instant;
+
+use super::command::{Command, Next, Role, Step};
+use super::context::{Context, Event};
+use super::input::{Disposition, Progress, Received};
+use super::pending::{NamedBy, PendingReply, ReplyKind, STILL_COMING};
+use super::permit::Permit;
+use super::profile::Transaction;
+use super::server::ClientId;
+use super::{Machine, RULES_CHANGED};
+use crate::base::{Buf, Reason};
+use crate::decide::rules::verdict::Claims;
+use crate::gate::report::fencing;
+use crate::gate::upstream::Sent;
+use crate::protocols::redis::error_reply::ErrorReply;
+use crate::wire::report::{FENCING_PUSH, Fencing};
+use crate::wire::resp::write_command;
+
+impl<C: Context> Machine<'_, C> {
+    pub(super) fn send(
+        &mut self,
+        command: &mut Command<C::Flight>,
+        words: &[&[u8]],
+        received: &Received,
+    ) -> Step {
+        if !command.request.resources.is_empty() && !self.is_queueing(command) {
+            self.context.report(Event::Admitted {
+                resources: &command.request.resources,
+                number: Some(self.input.number),
+                has_raised: command.has_raised,
+            });
+        }
+        match command.role {
+            Role::Data { .. } => self.announce(command, words),
+            // The gate could not end a command that blocks because `MULTI` is refused.
+            Role::Exec { may_block: false } => self.release_transaction(),
+            Role::Exec { may_block: true } | Role::Connection | Role::Unknown => {}
+        }
+        let kind = match replace(&mut command.reply, ReplyKind::Plain) {
+            ReplyKind::Own(answer) => return Ok(self.answered(answer)),
+            ReplyKind::Naming(naming) if self.config.has_credentials && naming.by != NamedBy::SetName => {
+                return self.take_login(naming, words);
+            }
+            ReplyKind::Multi if words.len() == 1 && self.may_assume_multi() => ReplyKind::AssumedMulti,
+            kind => kind,
+        };
+        if kind.is_blocking() {
+            command.flight.count_as_idle();
+        }
+        // The reply to the PING shows that all confirmations have come.
+        let with_ping = matches!(kind, ReplyKind::ShardSubscriptions { .. });
+        let queued = self.queue_for_client(kind, |out| {
+            received.write(out);
+            if with_ping {
+                write_command(out, [&b"PING"[..]].into_iter());
+            }
+        });
+        if let Some(reply) = queued {
+            reply.flight = replace(&mut command.flight, Permit::unfenced());
+            reply.resources = take(&mut command.request.resources);
+            reply.exposure = command.exposure;
+            reply.is_timed = command.is_timed && !reply.kind.is_blocking();
+            if !command.extent.is_whole() {
+                reply.place.end = STILL_COMING;
+            }
+        }
+        Ok(Next::Done(Disposition::Sent))
+    }
+
+    /// Whether the server only queues this command, so that it is admitted with `EXEC`.
+    fn is_queueing(&self, command: &Command<C::Flight>) -> bool {
+        self.profile.transaction.is_some() && matches!(command.role, Role::Data { .. })
+    }
+
+    /// Does all that has to come before a data command that passes.
+    fn announce(&mut self, command: &Command<C::Flight>, words: &[&[u8]]) {
+        let Some((name, kind)) = command.judged() else {
+            return;
+        };
+        let act = self.config.act(name, kind, &self.profile.identity);
+        let keys = command.keys.of(words, kind.write);
+        let claims = &self.notes.claims;
+        self.context
+            .report_command(&act, keys, claims, &self.profile, true);
+        if self.profile.wants_fencing
+            && let Some(fencing) = unusual_fencing(claims, kind.write)
+        {
+            self.push_fencing(fencing);
+        }
+        let may_be_ended = command.flight.is_fenced_write()
+            || command.exposure.is_any()
+            || kind.write && self.config.disconnects_in_outages;
+        if command.reply.is_blocking() && may_be_ended {
+            self.ask_for_client_id();
+        } else if name == "asking" {
+            // It counts for the server's next command, which must not be one of the gate's own.
+            self.ask_for_client_id();
+            self.server.asking_at = Some(self.outbox.end());
+        }
+    }
+
+    /// The gate needs the connection's number to end a blocking command.
+    fn ask_for_client_id(&mut self) {
+        if self.profile.transaction.is_none() && self.server.client_id == ClientId::NotAsked {
+            self.server.client_id = ClientId::Unknown;
+            self.send_own(ReplyKind::ClientId, &[b"CLIENT", b"ID"]);
+        }
+    }
+
+    /// A client that has asked learns of its first write without a fence, and until then of each exempt command.
+    pub(super) fn push_fencing(&mut self, fencing: Fencing) {
+        self.profile.wants_fencing = fencing.gap().is_none();
+        let push = format!("{FENCING_PUSH}{}\r\n", fencing.word());
+        self.pending.push_own(push.into(), false);
+    }
+
+    /// Sends a command of the gate's own.
+    pub fn send_own(&mut self, kind: ReplyKind, words: &[&[u8]]) {
+        self.queue(kind, |out| write_command(out, words.iter().copied()));
+    }
+
+    pub(super) fn queue_for_client(
+        &mut self,
+        kind: ReplyKind,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> Option<&mut PendingReply<C::Flight>> {
+        let muted = self.profile.mutes(&kind);
+        let reply = self.queue(kind, write)?;
+        reply.muted = muted;
+        Some(reply)
+    }
+
+    /// Puts a request behind the earlier ones. If the connection is about to end, the request is dropped, and
+    /// this returns `None`: an earlier request may have been cut in the middle.
+    pub(super) fn queue(
+        &mut self,
+        kind: ReplyKind,
+        write: impl FnOnce(&mut Vec<u8>),
+    ) -> Option<&mut PendingReply<C::Flight>> {
+        if self.is_ending {
+            return None;
+        }
+        let mut in_transaction = false;
+        match (&kind, &mut self.profile.transaction) {
+            (ReplyKind::Plain | ReplyKind::Listing(_), Some(transaction)) => {
+                transaction.note_command();
+                in_transaction = true;
+            }
+            (ReplyKind::AssumedMulti, transaction) => *transaction = Some(Transaction::default()),
+            (ReplyKind::Exec, _) => self.profile.end_transaction(),
+            _ => {}
+        }
+        let place = match kind {
+            ReplyKind::AssumedMulti => self.outbox.hold(write),
+            _ => self.outbox.queue(write),
+        };
+        let reply = self.pending.push(kind, place);
+        reply.in_transaction = in_transaction;
+        Some(reply)
+    }
+
+    // ---- large commands
+
+    /// Takes more of a large command, and sends it to the server or discards it. False if more bytes must come first.
+    pub(super) fn take_piece(&mut self) -> bool {
+        if self.cut_if_stale() && self.is_ending {
+            return true;
+        }
+        let is_streaming = self.input.progress == Progress::Streaming;
+        if is_streaming
+            && self
+                .pending
+                .last()
+                .is_some_and(|last| self.overrules(last.exposure))
+        {
+            self.abandon_streaming();
+            self.is_ending = true;
+            self.refuse(&ErrorReply::new(Reason::Draining, RULES_CHANGED));
+            return true;
+        }
+        let (piece, ends) = match self.input.next_piece() {
+            Ok(next) => next,
+            Err(error) => {
+                self.abandon_streaming();
+                self.refuse_unreadable(error);
+                return true;
+            }
+        };
+        let len = piece.len();
+        if is_streaming {
+            self.outbox.queue(|out| out.extend_from_slice(piece));
+        }
+        if is_streaming && ends {
+            self.pending.end_last_at(self.outbox.end());
+        }
+        self.input.consume(len);
+        len > 0
+    }
+
+    /// Drops the command of which only a part has come. No other can follow, because the server may be waiting for the rest.
+    pub fn abandon_streaming(&mut self) {
+        self.outbox.end_requests();
+        self.pending.drop_half_come();
+    }
+
+    // ---- the socket
+
+    /// Whether bytes wait for the server's socket, and may go now.
+    #[inline]
+    pub fn wants_to_write(&self) -> bool {
+        !self.outbox.is_empty() && !self.outbox.is_paused
+    }
+
+    /// The requests that were not sent whole, and their bytes. [`Machine::on_sent`] has to follow.
+    #[inline]
+    pub fn unsent(&mut self) -> (impl Iterator<Item = (&mut C::Flight, Range<u64>)>, &mut Buf) {
+        (self.pending.unsent(), &mut self.outbox.bytes)
+    }
+
+    /// The socket has taken `total` bytes in all. `is_sealed`: it has also taken a part of a TLS record.
+    #[inline]
+    pub fn on_sent(&mut self, result: Sent, total: u64, is_sealed: bool, now: Instant) {
+        self.now = now;
+        self.outbox
+            .note_write(total, is_sealed, !matches!(result, Sent::Blocked), now);
+        match result {
+            Sent::Blocked => {}
+            Sent::All | Sent::Part => {
+                if self.pending.note_sent(total, now) {
+                    self.server.heard_at = Some(now);
+                }
+            }
+            Sent::Cut(cut) => self.cut_next(cut),
+            Sent::Broken(_) => {
+                // The server may have sent replies before that, so reading goes on until the end.
+                self.outbox.drop_requests();
+                self.is_ending = true;
+            }
+        }
+    }
+
+    /// Whether the server has not got all requests yet.
+    pub fn has_unsent(&self) -> bool {
+        !self.outbox.is_empty()
+    }
+
+    /// Whether no further byte of a large command fits into the outbox.
+    pub fn is_outbox_full(&self) -> bool {
+        self.outbox.room() == 0
+    }
+
+    /// Whether the server's connection has no part of a command, and no reply is to come on it.
+    pub fn is_server_at_rest(&self) -> bool {
+        self.pending.is_empty() && !self.outbox.has_ended()
+    }
+
+    /// Frees the memory that a large command has needed.
+    pub fn shrink(&mut self) {
+        self.input.shrink();
+        self.outbox.bytes.shrink();
+    }
+}
+
+/// What a client with `FENCE REPORT ON` has to learn about a command with these claims.
+#[inline]
+pub(super) fn unusual_fencing(claims: &Claims, write: bool) -> Option<Fencing> {
+    let reported = (write || claims.is_exempt()).then(|| fencing(claims));
+    reported.filter(|fencing| *fencing != Fencing::Ok)
+}

@@ -1,0 +1,351 @@
+//! The last stage: passes the server's replies on, settles their commands, and notes what each reply says about the
+//! connection. `give` gets the bytes for the client.
+
+use std::mem::replace;
+use std::time::{Duration, Instant};
+
+use super::context::{Context, Event, Notice};
+use super::pending::{NamedBy, PendingReply, QUEUED, ReplyKind};
+use super::permit::Permit;
+use super::profile::Transaction;
+use super::reader::{Reply, UNBLOCKED};
+use super::server::{Auth, ClientId, Link, Mode, Server};
+use super::{End, Machine};
+use crate::base::{Buf, Reason};
+use crate::protocols::redis::command::SubscriptionKind;
+use crate::wire::resp::Frame;
+use crate::wire::resp::addresses::Piece;
+
+impl<C: Context> Machine<'_, C> {
+    /// Bytes have come from the server.
+    #[inline]
+    pub fn on_read(&mut self, now: Instant) {
+        self.now = now;
+        self.server.heard_at = Some(now);
+    }
+
+    /// The server's connection has ended. If no reply is to come, the client's connection ends in order.
+    #[cold]
+    pub fn on_server_closed(&mut self) -> Result<(), End> {
+        if self.pending.awaits_server() || !self.reader.is_between_replies() {
+            return Err(End::Lost(Reason::UpstreamFailed));
+        }
+        self.server.link = Link::Closed;
+        self.outbox.drop_requests();
+        self.is_ending = true;
+        Ok(())
+    }
+
+    /// Takes the replies from the front of `inbox`. Returns whether there were any.
+    #[inline]
+    pub fn take_replies(&mut self, inbox: &mut Buf, give: &mut impl FnMut(Piece<'_>)) -> Result<bool, End> {
+        let mut moved = self.give_own_answers(give);
+        while !inbox.is_empty() && (self.settle_short_replies(inbox, give) || self.take_reply(inbox, give)?) {
+            self.give_own_answers(give);
+            moved = true;
+        }
+        Ok(moved)
+    }
+
+    /// Gives the client the gate's own answers, if it is their turn. A reply of the server that has begun is
+    /// finished first.
+    #[inline]
+    pub fn give_own_answers(&mut self, give: &mut impl FnMut(Piece<'_>)) -> bool {
+        let mut moved = false;
+        while self.pending.begins_with_own()
+            && self.reader.is_between_replies()
+            && let Some((answer, is_wanted)) = self.pending.next_own()
+        {
+            if answer == QUEUED {
+                self.reader.own_elements.note_fence();
+            }
+            if is_wanted {
+                give(Piece::Plain(&answer));
+            }
+            moved = true;
+        }
+        moved
+    }
+
+    /// Whether the next bytes of the server begin a reply to a command, or a message.
+    #[inline]
+    pub(super) fn expects_plain_replies(&self) -> bool {
+        self.reader.is_between_replies() && !matches!(self.server.mode, Mode::Monitor | Mode::Replica)
+    }
+
+    /// The fast loop for short replies that have come whole, and change nothing. False: there was none.
+    #[inline]
+    fn settle_short_replies(&mut self, inbox: &mut Buf, give: &mut impl FnMut(Piece<'_>)) -> bool {
+        if !self.expects_plain_replies() {
+            return false;
+        }
+        let (context, server, now) = (&mut self.context, &self.server, self.now);
+        let has_proof = server.is_provable && self.config.has_proof;
+        let time = |sent, writes| report_time(context, server, has_proof, writes, sent, now);
+        let (len, is_fine) = self
+            .pending
+            .settle_short(inbox.filled(), self.outbox.sent(), time);
+        if len == 0 {
+            return false;
+        }
+        give(Piece::Plain(&inbox.filled()[..len]));
+        inbox.consume(len);
+        if is_fine {
+            self.server.auth = Auth::Accepted;
+        }
+        true
+    }
+
+    /// Takes a piece of any reply. False if more bytes must come first.
+    fn take_reply(&mut self, inbox: &mut Buf, give: &mut impl FnMut(Piece<'_>)) -> Result<bool, End> {
+        match self
+            .reader
+            .next_reply(inbox, &self.server, self.pending.first(), give)
+        {
+            Ok(Reply::None) => return Ok(false),
+            Ok(Reply::Part) => {}
+            Ok(Reply::Whole(frame)) => self.complete(&frame, give)?,
+            Ok(Reply::Unasked(frame)) => self.on_unasked(&frame)?,
+            Ok(Reply::Replication) => {
+                self.server.mode = Mode::Replica;
+                // Its flight is not fenced, so it can simply be dropped.
+                self.pending.pop();
+            }
+            Err(error) => {
+                self.log(Notice::UnreadableReply(error));
+                return Err(End::Lost(Reason::UpstreamFailed));
+            }
+        }
+        Ok(true)
+    }
+
+    /// The reply to the first command has come whole.
+    fn complete(&mut self, frame: &Frame, give: &mut impl FnMut(Piece<'_>)) -> Result<(), End> {
+        if self
+            .pending
+            .first()
+            .is_some_and(|first| matches!(first.kind, ReplyKind::Exec))
+        {
+            self.check_exec(frame)?;
+        }
+        let is_unblocked = frame.is_broken_off() && frame.starts_with(UNBLOCKED);
+        if is_unblocked {
+            return self.on_unblocked(frame);
+        }
+        let Some(first) = self.pending.first() else {
+            return Ok(());
+        };
+        if let Some(unblocked) = first.kind.blocked().and_then(|blocked| blocked.unblocked_error()) {
+            self.complete_unblocked(&unblocked.clone(), frame, give);
+            return Ok(());
+        }
+        // The doubt about this write takes the flight, which the rest of its run would still need.
+        if first.followers > 0
+            && first.may_still_run(frame)
+            && let Some(run) = self.pending.pop()
+        {
+            self.leave_running(run);
+            return Err(End::Lost(Reason::UpstreamFailed));
+        }
+        let Some(reply) = self.pending.complete_first(frame) else {
+            return Ok(());
+        };
+        if reply.place.end > self.outbox.sent() {
+            // The server has replied before it got the whole command. The rest must not be sent.
+            self.pending.clear();
+            self.outbox.drop_requests();
+            self.is_ending = true;
+            return Ok(());
+        }
+        // In a transaction a command is queued or refused, and elsewhere it is never queued.
+        let is_queued = frame.starts_with(QUEUED);
+        if is_queued != reply.in_transaction && !frame.is_error() {
+            self.log(Notice::TransactionMismatch);
+            return Err(End::Lost(Reason::UpstreamFailed));
+        }
+        self.settle(reply, frame);
+        Ok(())
+    }
+
+    pub(super) fn settle(&mut self, mut reply: PendingReply<C::Flight>, frame: &Frame) {
+        self.time(&reply);
+        let may_still_run = reply.may_still_run(frame);
+        let kind = replace(&mut reply.kind, ReplyKind::Plain);
+        match frame.is_error() {
+            false => self.on_success(kind, &reply, frame),
+            true => self.on_error(kind, &reply, frame),
+        }
+        match may_still_run {
+            true => self.leave_running(reply),
+            false => reply.flight.settle(),
+        }
+    }
+
+    fn on_success(&mut self, kind: ReplyKind, reply: &PendingReply<C::Flight>, frame: &Frame) {
+        self.server.auth = Auth::Accepted;
+        match kind {
+            _ if reply.in_transaction => self.reader.own_elements.note_queued(),
+            ReplyKind::Multi | ReplyKind::AssumedMulti => {
+                self.server.takes_multi = true;
+                self.reader.own_elements = Default::default();
+                match kind {
+                    ReplyKind::Multi => self.profile.transaction = Some(Transaction::default()),
+                    _ => self.on_assumed_multi(reply.place.end, true),
+                }
+            }
+            ReplyKind::Discard => self.profile.end_transaction(),
+            ReplyKind::Naming(naming) => {
+                self.server.takes_multi = false;
+                self.accept_names(&naming);
+                if naming.by == NamedBy::Hello {
+                    self.server.is_resp3 = frame.kind() == b'%';
+                }
+            }
+            ReplyKind::Reset => {
+                self.profile.reset();
+                self.server.reset();
+                // `RESET` has logged the connection out.
+                if let Some(login) = self.context.own_login() {
+                    self.queue(ReplyKind::Login, |out| out.extend(login));
+                }
+            }
+            ReplyKind::ClientId => {
+                self.server.client_id = frame.integer().map_or(ClientId::Unknown, ClientId::Known)
+            }
+            ReplyKind::Monitor => self.server.mode = Mode::Monitor,
+            ReplyKind::Quit => self.is_ending = true,
+            _ => {}
+        }
+    }
+
+    fn on_error(&mut self, kind: ReplyKind, reply: &PendingReply<C::Flight>, frame: &Frame) {
+        match kind {
+            ReplyKind::AuthProbe if frame.starts_with(b"-NOAUTH") => self.server.auth = Auth::Required,
+            ReplyKind::AuthProbe => self.server.auth = Auth::Accepted,
+            ReplyKind::Multi => self.server.takes_multi = false,
+            ReplyKind::AssumedMulti => {
+                self.server.takes_multi = false;
+                self.on_assumed_multi(reply.place.end, false);
+            }
+            ReplyKind::Naming(naming) => {
+                self.server.takes_multi = false;
+                self.refuse_names(&naming.changes);
+            }
+            ReplyKind::Blocking(blocked) if blocked.unblocking_since().is_some() => {
+                self.after_unblocking(reply, *blocked, frame);
+            }
+            ReplyKind::Login => {
+                self.log(Notice::OwnLoginRefused);
+                self.is_ending = true;
+            }
+            ReplyKind::Quit => self.is_ending = true,
+            _ => {}
+        }
+    }
+
+    /// Notes a message, a confirmation, or another push of RESP3.
+    fn on_unasked(&mut self, frame: &Frame) -> Result<(), End> {
+        let Some(kind) = frame.word().and_then(SubscriptionKind::of) else {
+            return Ok(());
+        };
+        self.server
+            .note_confirmation(kind, frame.integer().unwrap_or_default());
+        match self.pending.confirm(kind) {
+            // The server has replied to a command that it has not got. So the next replies can't be matched to commands.
+            Some(reply) if reply.sent.is_none() => Err(End::Lost(Reason::UpstreamFailed)),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Only time settles this write.
+    #[cold]
+    fn leave_running(&mut self, reply: PendingReply<C::Flight>) {
+        let until = self.context.leave_in_doubt(reply.flight, &reply.resources);
+        self.server.runs_until = self.server.runs_until.max(Some(until));
+    }
+
+    /// The server's answers to [`ReplyKind::Question`].
+    pub fn take_answers(&mut self) -> Vec<Vec<u8>> {
+        std::mem::take(&mut self.reader.answers)
+    }
+
+    // ---- the server's time
+
+    fn time(&mut self, reply: &PendingReply<C::Flight>) {
+        let Some(sent) = reply.sent else { return };
+        let is_write = reply.is_fenced_write() && !reply.in_transaction;
+        // A command that blocks is not slow.
+        let has_proof = self.server.is_provable && self.config.has_proof || reply.kind.is_blocking();
+        if is_write || reply.is_timed {
+            report_time(
+                &mut self.context,
+                &self.server,
+                has_proof,
+                is_write.into(),
+                sent,
+                self.now,
+            );
+        }
+    }
+
+    /// The client takes replies again. The server's were not read meanwhile, so its time begins again.
+    pub fn on_client_resumed(&mut self, now: Instant) {
+        self.on_read(now);
+        self.server.resumed_at = Some(now);
+    }
+
+    /// Until when the server has to send or to take something.
+    #[inline]
+    pub fn reply_deadline(&self, takes_replies: bool) -> Option<Instant> {
+        let first = self.pending.first()?;
+        let since = match (first.sent, &first.kind) {
+            (None, _) if self.wants_to_write() => self.outbox.stalled_since?,
+            // The rest of the command has to come from the client first.
+            (None, _) => return None,
+            (Some(_), ReplyKind::Blocking(blocked)) => blocked.unblocking_since()?,
+            (Some(sent), _) if takes_replies => {
+                self.server.heard_at.map_or(sent, |heard_at| heard_at.max(sent))
+            }
+            (Some(_), _) => return None,
+        };
+        Some(since + self.config.response_timeout)
+    }
+
+    /// `response_timeout` is over, and the server may still work on the first command.
+    pub fn on_timeout(&mut self, now: Instant) {
+        let first = self.pending.first();
+        let write = first.filter(|first| first.is_fenced_write() && !first.kind.is_blocking());
+        if let Some(sent) = write.and_then(|write| write.sent)
+            && !(self.server.is_provable && self.config.has_proof)
+        {
+            let took = time_of_server(&self.server, sent, now);
+            self.context.report(Event::TimeWithoutProof { writes: 1, took });
+        }
+    }
+}
+
+/// Reports the time of so many fenced `writes`. With 0, it is the time of a write without a fence.
+#[inline]
+fn report_time(
+    context: &mut impl Context,
+    server: &Server,
+    has_proof: bool,
+    writes: u64,
+    sent: Instant,
+    now: Instant,
+) {
+    if writes == 0 {
+        return context.report(Event::TimeWithoutFence(time_of_server(server, sent, now)));
+    }
+    let took = now.saturating_duration_since(sent);
+    context.report(Event::Answered { writes, took });
+    if !has_proof {
+        let took = time_of_server(server, sent, now);
+        context.report(Event::TimeWithoutProof { writes, took });
+    }
+}
+
+/// The time in which a reply has waited for the client doesn't count.
+fn time_of_server(server: &Server, sent: Instant, now: Instant) -> Duration {
+    now.saturating_duration_since(server.resumed_at.map_or(sent, |resumed_at| resumed_at.max(sent)))
+}

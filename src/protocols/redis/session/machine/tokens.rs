@@ -1,0 +1,248 @@
+//! The commands that present tokens: in a user's name, in a client's name, or with `FENCE`.
+//!
+//! The gate answers `FENCE` itself. Its forms are `FENCE token`, with labels behind it, and `FENCE TOKENS list`. In a
+//! transaction, `ENFORCED` may stand before either.
+
+use std::sync::Arc;
+
+use super::Machine;
+use super::command::{NotSent, Step};
+use super::context::Context;
+use super::pending::{NamedBy, Naming, QUEUED, ReplyKind};
+use super::profile::{Login, Replies, Transaction};
+use crate::base::{Labels, Reason};
+use crate::decide::rules::redis::{Carrier, Change, Misplaced, NoToken, Place, RedisRules, Unread};
+use crate::decide::rules::{BY_LOCK, Scope};
+use crate::protocols::redis::command::{ConnectionCommand, lower};
+use crate::protocols::redis::credentials::login_in;
+use crate::protocols::redis::error_reply::ErrorReply;
+
+/// Why the arguments of a `FENCE` present nothing.
+pub(super) enum BadArguments<'w> {
+    Empty,
+    /// The words behind the token are wrong. This is the error.
+    Words(&'static str),
+    /// No rule reads this token, or its labels are malformed.
+    Text(&'w [u8], Unread),
+}
+
+impl<C: Context> Machine<'_, C> {
+    /// In a transaction, `FENCE` is answered like a command that the server has queued.
+    pub(super) fn take_fence(&mut self, arguments: &[&[u8]]) -> Step {
+        self.present(arguments)
+            .inspect_err(|_| self.profile.abort_transaction())?;
+        self.profile.is_holder = true;
+        match self.profile.transaction.as_mut().map(Transaction::count_fence) {
+            None => Ok(self.answered(b"+OK\r\n")),
+            Some(true) => Ok(self.answered(QUEUED)),
+            Some(false) => Err(ErrorReply::new(Reason::BadRequest, TOO_OFTEN).into()),
+        }
+    }
+
+    fn present(&mut self, arguments: &[&[u8]]) -> Result<(), NotSent> {
+        let arguments = match arguments {
+            [first, rest @ ..] if first.eq_ignore_ascii_case(b"enforced") => {
+                self.require_enforcing()?;
+                rest
+            }
+            _ => arguments,
+        };
+        let rules = self.config.rules;
+        let transaction = self.profile.transaction.as_ref();
+        let place = transaction.map_or(Place::Outside, Transaction::place);
+        // After a malformed token the connection has none, unless that token was meant for a transaction.
+        let is_for_connection = place == Place::Outside || !rules.has_scope(Scope::Transaction);
+        let change = read_fence(rules, arguments).map_err(|bad| match bad {
+            BadArguments::Empty => NotSent::Error(WRONG_COUNT.into()),
+            BadArguments::Words(error) => {
+                if is_for_connection {
+                    self.profile.identity.fail(Carrier::Fence);
+                }
+                NotSent::Error(error.into())
+            }
+            BadArguments::Text(text, unread) if is_for_connection => {
+                self.refuse_token(Carrier::Fence, text, unread).into()
+            }
+            BadArguments::Text(text, unread) => {
+                ErrorReply::new(Reason::MalformedToken, why_unread(text, unread)).into()
+            }
+        })?;
+        let presented = rules.present(&mut self.profile.identity, &change, place);
+        presented.map_err(|misplaced| {
+            if misplaced == Misplaced::NoTransaction && self.profile.replies != Replies::On {
+                // The client doesn't get the error.
+                self.profile.identity.fail(Carrier::Fence);
+            }
+            let (reason, detail) = misplaced.words();
+            ErrorReply::new(reason, detail).into()
+        })
+    }
+
+    fn require_enforcing(&mut self) -> Result<(), NotSent> {
+        let Some(transaction) = &mut self.profile.transaction else {
+            return Err(ErrorReply::new(Reason::NotAllowed, "send FENCE ENFORCED right after MULTI").into());
+        };
+        transaction.needs_enforcing = true;
+        match self.config.rules.enforces_some_fence() {
+            true => Ok(()),
+            false => Err(ErrorReply::new(Reason::NotAllowed, NOT_ENFORCED).into()),
+        }
+    }
+
+    /// Reads the tokens in a user's name and in a client's name. They count once the server has accepted the names.
+    pub(super) fn read_names(
+        &mut self,
+        by: NamedBy,
+        user: Option<&[u8]>,
+        name: Option<&[u8]>,
+        words: &[&[u8]],
+    ) -> Result<ReplyKind, NotSent> {
+        let checked = user.map_or(Ok(None), |_| self.check_login(words));
+        let mut changes = Vec::new();
+        for (carrier, text) in [(Carrier::User, user), (Carrier::Name, name)] {
+            match text.map(|text| self.read_name(carrier, text)) {
+                Some(Ok(change)) => changes.push(change),
+                Some(Err(error)) => self.object(error.for_command(&String::from_utf8_lossy(words[0])))?,
+                None => {}
+            }
+        }
+        // As after the server's refusal, an older token must not count in place of a refused one.
+        let checked = checked.inspect_err(|_| self.refuse_names(&changes))?;
+        Ok(ReplyKind::Naming(Box::new(Naming {
+            changes,
+            by,
+            login: self
+                .config
+                .keeps_logins()
+                .then(|| login_in(words))
+                .flatten()
+                .map(Arc::new),
+            checked,
+        })))
+    }
+
+    fn read_name(&mut self, carrier: Carrier, text: &[u8]) -> Result<Change, ErrorReply> {
+        let rules = self.config.rules;
+        let change = rules.read_presented(carrier, text);
+        let change = change.map_err(|unread| self.refuse_token(carrier, text, unread))?;
+        if change.has_token() && !rules.takes_tokens_of_connections() {
+            // Some libraries ignore errors for names.
+            self.profile.identity.fail(carrier);
+            let (reason, detail) = Misplaced::NoTransaction.words();
+            return Err(ErrorReply::new(reason, detail));
+        }
+        self.profile.is_holder |= change.has_token();
+        Ok(change)
+    }
+
+    pub(super) fn accept_names(&mut self, naming: &Naming) {
+        for change in &naming.changes {
+            self.profile.identity.apply(change);
+        }
+        if naming.login.is_some() {
+            self.server.login.clone_from(&naming.login);
+        }
+        if let Some(checked) = &naming.checked {
+            self.profile.login = Login::Accepted(checked.clone());
+        }
+    }
+
+    pub(super) fn refuse_names(&mut self, changes: &[Change]) {
+        for change in changes {
+            self.profile.identity.refuse(change);
+        }
+    }
+
+    /// The error for a malformed token of the connection.
+    fn refuse_token(&mut self, carrier: Carrier, text: &[u8], unread: Unread) -> ErrorReply {
+        // A client that has turned replies off doesn't get the error.
+        match self.profile.replies {
+            Replies::On => self.profile.identity.clear(),
+            Replies::SkipNext | Replies::Off => self.profile.identity.fail(carrier),
+        }
+        let detail = why_unread(text, unread) + "; the connection now has no token";
+        ErrorReply::new(Reason::MalformedToken, detail)
+    }
+
+    /// Finds a token in a command that can't present it. The older token must not count after that.
+    pub(super) fn check_misplaced_token(
+        &mut self,
+        known: ConnectionCommand<'_>,
+        words: &[&[u8]],
+    ) -> Result<(), NotSent> {
+        let rules = self.config.rules;
+        let (user, name) = match known {
+            ConnectionCommand::Harmless if is_label_with_token(words) => {
+                return self.object_to_misplaced(words[0]);
+            }
+            ConnectionCommand::SetName(name) => (None, Some(name)),
+            ConnectionCommand::Auth(user) => (Some(user), None),
+            ConnectionCommand::Hello { user, name } => (user, name),
+            _ => return Ok(()),
+        };
+        let is_unread = |user| {
+            let change = rules.read_token(Carrier::User, user);
+            change.is_ok_and(|change| !change.has_token())
+        };
+        if user.is_some_and(|user| RedisRules::is_meant_as_token(user) && is_unread(user)) {
+            return self.object_to_misplaced(words[0]);
+        }
+        // A transaction takes no names.
+        if self.profile.transaction.is_some() {
+            for (carrier, text) in [(Carrier::User, user), (Carrier::Name, name)] {
+                match text.map(|text| rules.read_token(carrier, text)) {
+                    Some(Ok(change)) => self.profile.identity.refuse(&change),
+                    Some(Err(NoToken)) => self.profile.identity.fail(carrier),
+                    None => {}
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn object_to_misplaced(&mut self, command: &[u8]) -> Result<(), NotSent> {
+        self.profile.identity.fail(Carrier::Name);
+        let detail = "no rule reads a token in this place; send it with CLIENT SETNAME or FENCE";
+        let error = ErrorReply::new(Reason::MalformedToken, detail);
+        self.object(error.for_command(&String::from_utf8_lossy(command)))
+    }
+}
+
+/// Reads the arguments of a `FENCE`.
+pub(super) fn read_fence<'w>(rules: &RedisRules, arguments: &[&'w [u8]]) -> Result<Change, BadArguments<'w>> {
+    let (text, rest) = match arguments {
+        [] => return Err(BadArguments::Empty),
+        [first, _, ..] if first.eq_ignore_ascii_case(b"tokens") => (BY_LOCK.as_bytes(), arguments),
+        [token, rest @ ..] => (*token, rest),
+    };
+    let labels = Labels::read(rest.iter().copied()).ok_or(BadArguments::Words(match rest.len() % 2 {
+        1 => WRONG_COUNT,
+        _ => WRONG_WORDS,
+    }))?;
+    let change = rules.read_labelled(Carrier::Fence, text, labels);
+    change.map_err(|unread| BadArguments::Text(text, unread))
+}
+
+/// Whether this is `CLIENT SETINFO`, or a `CLIENT SETNAME` with too many words, and has a token.
+fn is_label_with_token(words: &[&[u8]]) -> bool {
+    let [first, second, labels @ ..] = words else {
+        return false;
+    };
+    first.eq_ignore_ascii_case(b"client")
+        && matches!(&lower(second)[..], b"setinfo" | b"setname")
+        && labels.iter().any(|label| RedisRules::is_meant_as_token(label))
+}
+
+fn why_unread(text: &[u8], unread: Unread) -> String {
+    let shown: String = text.escape_ascii().map(char::from).take(60).collect();
+    match unread {
+        Unread::Token => format!("{shown:?} contains no token that a rule of this listener reads"),
+        Unread::Locks(why) => why.to_owned(),
+    }
+}
+
+pub(super) const NOT_ENFORCED: &str =
+    "FENCE ENFORCED needs a rule that refuses stale tokens; set mode: enforce";
+const WRONG_COUNT: &str = "ERR wrong number of arguments for 'fence' command";
+const WRONG_WORDS: &str = "ERR syntax error; write FENCE token [LOCK name] [HOLDER text], or FENCE TOKENS name=token,name=token [HOLDER text]";
+const TOO_OFTEN: &str = "the transaction has FENCE more than 100000 times; split it";

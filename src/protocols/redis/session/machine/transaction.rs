@@ -1,0 +1,213 @@
+//! Transactions. The tokens of their commands are compared as they come, and raise no mark before `EXEC`. Then all commands
+//! are admitted together, each with the token that it came with.
+//!
+//! A transaction needs only one round trip, because the gate doesn't wait for the reply to `MULTI`. But if the server refuses
+//! `MULTI`, it runs each following command at once. So the gate *assumes* that the server accepts only
+//! where it has accepted the user's last one, and *holds* the commands back until one of two things happens:
+//!
+//! - The server accepts `MULTI`. Then the commands are only queued, and need no flight.
+//! - `EXEC` is admitted. Then each write gets a flight of its own, so it is fenced even if it runs at once.
+//!
+//! The next commands don't wait for the reply to `EXEC` either.
+
+use std::mem::take;
+
+use super::command::{Command, Next, NotSent, Request, Role, Stage, Step};
+use super::context::{Context, Denial, Notice};
+use super::input::Disposition;
+use super::pending::{PendingReply, ReplyKind};
+use super::permit::Permit;
+use super::profile::Transaction;
+use super::resource::objected;
+use super::server::{Link, Mode, RecordStage};
+use super::tokens::NOT_ENFORCED;
+use super::{End, Machine, RULES_CHANGED};
+use crate::base::Reason;
+use crate::decide::rules::verdict::{Claims, Fault, Objection, Verdict};
+use crate::marks::keeper::Refused;
+use crate::protocols::redis::error_reply::ErrorReply;
+use crate::wire::resp::Frame;
+
+impl<C: Context> Machine<'_, C> {
+    /// Whether the commands behind a plain `MULTI` may be taken before its reply has come.
+    pub(super) fn may_assume_multi(&self) -> bool {
+        let server = &self.server;
+        server.takes_multi
+            && server.mode == Mode::Commands
+            && server.link == Link::Open
+            && server.record != RecordStage::Asking
+            && self.profile.transaction.is_none()
+    }
+
+    /// Adds a command that the rules let pass. Its claims are in the notes.
+    pub(super) fn add_to_transaction(
+        &mut self,
+        command: &mut Command<C::Flight>,
+        name: &str,
+        write: bool,
+        may_block: bool,
+    ) -> Step {
+        if !command.request.resources.is_empty() {
+            self.look(&command.request.resources)?;
+        }
+        // Only a write that is held gets a flight of its own later.
+        if !(write && self.outbox.is_holding()) {
+            command.request.resources.clear();
+        }
+        let claims = &self.notes.claims;
+        let transaction = self.profile.transaction.as_mut().expect("the caller has seen it");
+        if transaction.needs_enforcing && claims.is_observed() {
+            return Err(ErrorReply::new(Reason::NotAllowed, NOT_ENFORCED).into());
+        }
+        let added = transaction.add(claims, write);
+        added.map_err(|objection| objected(objection, &transaction.claims, name))?;
+        transaction.may_block |= may_block;
+        transaction.is_timed |= take(&mut command.is_timed);
+        transaction.exposure |= take(&mut command.exposure);
+        Ok(Next::Go(Stage::Send))
+    }
+
+    /// Gives the verdict on all commands of the transaction together.
+    pub(super) fn judge_exec(&mut self, command: &mut Command<C::Flight>) -> Step {
+        let Some(transaction) = &self.profile.transaction else {
+            return Err(NotSent::Error("ERR EXEC without MULTI".into()));
+        };
+        if transaction.write && self.is_too_far_ahead(command.extent) {
+            return Err(NotSent::AwaitsReplies);
+        }
+        if let Some(error) = transaction.abort_error() {
+            return Ok(self.discard(error));
+        }
+        command.role = Role::Exec {
+            may_block: transaction.may_block,
+        };
+        // A transaction ends under the rules that it began with, and a paused client can keep it open for ever.
+        let loses_session = self.next_config().is_some_and(|reload| !reload.keeps_session);
+        if transaction.write && (loses_session || self.is_renamed()) || self.overrules(transaction.exposure) {
+            return Err(ErrorReply::new(Reason::Draining, RULES_CHANGED).into());
+        }
+        command.request = Request::of(&transaction.claims, transaction.write);
+        if let Verdict::Refuse(objection) = transaction.claims.verdict() {
+            return Err(self
+                .conflict(objection, &transaction.claims, &command.request)
+                .into());
+        }
+        command.reply = ReplyKind::Exec;
+        command.needs_place = true;
+        command.is_timed = transaction.is_timed;
+        Ok(Next::Go(Stage::Admit))
+    }
+
+    /// The error for commands whose claims contradict each other.
+    fn conflict(&self, objection: Objection, claims: &Claims, request: &Request) -> ErrorReply {
+        // The older of two tokens is stale, because the client itself has presented a newer one.
+        match objection.claim.filter(|_| objection.fault == Fault::TwoTokens) {
+            Some(index) if let Some(highest) = claims.highest(index) => self.denied(
+                Denial::Refused(Refused::Stale { index, highest }),
+                &request.resources,
+            ),
+            _ => objected(objection, claims, "exec"),
+        }
+    }
+
+    pub(super) fn refuse_exec(&mut self, not_sent: NotSent) -> Next {
+        let answer = match not_sent {
+            NotSent::Refused(error) => self.error_for(&error.for_command("exec")),
+            // The others come only from a client without the server's password.
+            _ => Some(b"-NOAUTH Authentication required.\r\n".to_vec()),
+        };
+        answer.map_or(Next::Done(Disposition::Answered), |answer| self.discard(answer))
+    }
+
+    /// Gives this answer to `EXEC`, and has the server discard the transaction's commands.
+    fn discard(&mut self, answer: Vec<u8>) -> Next {
+        self.profile.end_transaction();
+        self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
+        self.answered(answer)
+    }
+
+    /// `EXEC` is admitted. Lets the held commands go, if each write gets a flight at once.
+    pub(super) fn release_transaction(&mut self) {
+        if !self.outbox.is_holding() {
+            return;
+        }
+        let admit = |reply: &mut PendingReply<C::Flight>| {
+            if !reply.resources.is_empty() {
+                reply.flight = self.context.admit(&reply.resources, true)?;
+            }
+            Some(())
+        };
+        if self.pending.behind_multi().try_for_each(admit).is_some() {
+            return self.outbox.release();
+        }
+        // Only a request in the outbox can be cut.
+        for reply in self.pending.behind_multi() {
+            reply.flight = Permit::unfenced();
+        }
+    }
+
+    /// The server has answered an assumed `MULTI`, whose request ends at this place.
+    pub(super) fn on_assumed_multi(&mut self, ends: u64, is_accepted: bool) {
+        let was_held = self.outbox.holds_behind(ends);
+        if was_held {
+            self.outbox.release();
+        }
+        if is_accepted {
+            return;
+        }
+        self.pending.dissolve_transaction();
+        if was_held {
+            self.profile.end_transaction();
+            while let Some(next) = self.pending.next_unsent() {
+                let answer = if next.is_for_client(true) { NO_MULTI } else { b"" };
+                self.answer_next(answer.to_vec());
+            }
+        }
+    }
+
+    /// The next request is a part of an admitted transaction. Refuses it and the rest of that transaction.
+    pub(super) fn refuse_transaction(&mut self, refusal: Vec<u8>) {
+        let mut aborted = None;
+        while self.pending.next_unsent().is_some_and(|next| next.in_transaction) {
+            self.answer_next(refusal.clone());
+            aborted = Some(Transaction::aborted_by(&refusal));
+        }
+        let next = self.pending.next_unsent();
+        if next.is_some_and(|next| matches!(next.kind, ReplyKind::Exec)) {
+            self.answer_next(aborted.unwrap_or(refusal));
+            let place = self.outbox.put_first(b"*1\r\n$7\r\nDISCARD\r\n");
+            self.pending.put_first(place);
+        }
+    }
+
+    /// Takes the reply to `EXEC`. After most errors, a server before version 6.2 still has the transaction's commands,
+    /// and a later `EXEC` could run them. If one may be on its way, the transaction is in doubt.
+    pub(super) fn check_exec(&mut self, frame: &Frame) -> Result<(), End> {
+        if !frame.is_error() || frame.starts_with(b"-EXECABORT") {
+            return Ok(());
+        }
+        // The first entry is that of `EXEC`.
+        if self.pending.awaits_only_first() && self.profile.transaction.is_none() {
+            self.send_own(ReplyKind::Ignored, &[b"DISCARD"]);
+        } else if !ENDING_ERRORS
+            .iter()
+            .any(|start| frame.starts_with(start.as_bytes()))
+        {
+            self.log(Notice::TransactionLeftOpen);
+            return Err(End::Lost(Reason::UpstreamFailed));
+        }
+        Ok(())
+    }
+}
+
+/// After these errors for `EXEC`, no server has a transaction. A cluster discards it with each redirection.
+const ENDING_ERRORS: [&str; 7] = [
+    "-MOVED ",
+    "-ASK ",
+    "-TRYAGAIN ",
+    "-CROSSSLOT ",
+    "-CLUSTERDOWN ",
+    "-REDIRECT ",
+    "-ERR EXEC without MULTI",
+];
+const NO_MULTI: &[u8] = b"-ERR the server has refused MULTI, so the gate has not sent this command\r\n";

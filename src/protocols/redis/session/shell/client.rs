@@ -1,0 +1,199 @@
+//! The client's socket, and the replies that the client has not taken yet.
+
+use std::io;
+use std::task::Context;
+use std::time::{Duration, Instant};
+
+use tokio::time::sleep;
+
+use super::late::LateReplies;
+use super::memory::{Backlog, Reservation};
+use crate::base::Buf;
+use crate::base::buf::BUF_MAX;
+use crate::net::{Alarm, Stream, linger};
+use crate::protocols::redis::Gate;
+use crate::protocols::redis::nodes::{Translated, translate};
+use crate::protocols::redis::session::machine::{Input, Presence, Progress};
+use crate::wire::resp::addresses::Piece;
+
+pub(super) struct Client {
+    pub stream: Stream,
+    replies: Buf,
+    /// The replies behind them, which are not ready.
+    late: Option<Box<LateReplies>>,
+    /// The bytes that have come behind the machine's input.
+    pub backlog: Option<Box<Backlog>>,
+    /// The memory that it has borrowed for a large command or transaction.
+    pub reservation: Option<Box<Reservation>>,
+}
+
+impl Client {
+    pub fn new(stream: Stream) -> Client {
+        Client {
+            stream,
+            replies: Buf::default(),
+            late: None,
+            backlog: None,
+            reservation: None,
+        }
+    }
+
+    /// Reads, if there is room. True if bytes or an end have come.
+    #[inline]
+    pub fn read(&mut self, input: &mut Input) -> bool {
+        let mut has_come = false;
+        // Until the socket has no more, so that a whole pipeline leaves by one system call.
+        while input.wants_bytes() {
+            let backlog = self.backlog.as_mut().filter(|backlog| !backlog.is_empty());
+            let is_from_socket = backlog.is_none();
+            let read = input.fill(|bytes| match backlog {
+                Some(backlog) => Ok(backlog.drain_into(bytes)),
+                // A buffer that has grown for a large command must not fill up with the commands behind it.
+                None => self.stream.try_read(bytes, BUF_MAX),
+            });
+            match read {
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(_broken) => input.presence = Presence::Gone,
+            }
+            has_come = true;
+            if is_from_socket && !input.is_full() {
+                break;
+            }
+        }
+        has_come
+    }
+
+    pub fn has_backlog(&self) -> bool {
+        self.backlog.is_some()
+    }
+
+    /// Whether the budget has run out, and this connection has to give up its part.
+    #[inline]
+    pub fn is_evicted(&self) -> bool {
+        self.backlog.as_deref().is_some_and(Backlog::is_evicted)
+    }
+
+    // ---- replies
+
+    /// Takes the machine's bytes for the client. The addresses of servers in them become those of their listeners.
+    #[inline]
+    pub fn recipient(&mut self, gate: &Gate, is_gone: bool) -> impl FnMut(Piece<'_>) {
+        move |piece| match piece {
+            _ if is_gone => {}
+            Piece::Plain(bytes) => self.reply(bytes),
+            Piece::Listing(listing, value) => {
+                match translate(gate, self.stream.local_address(), listing, value) {
+                    Translated::Now(value) => self.reply(&value),
+                    Translated::Later(value) => self.late.get_or_insert_default().push_awaited(value),
+                }
+            }
+        }
+    }
+
+    #[inline]
+    pub fn reply(&mut self, bytes: &[u8]) {
+        match &mut self.late {
+            None => {
+                self.replies.take_spare();
+                self.replies.end().extend_from_slice(bytes);
+            }
+            Some(late) => late.push(bytes),
+        }
+    }
+
+    /// Whether there is room for more replies.
+    #[inline]
+    pub fn takes_replies(&self) -> bool {
+        let late = self.late.as_deref().map_or(0, LateReplies::bytes_max);
+        self.replies.len() + late < REPLIES_BYTES_MAX
+    }
+
+    /// Whether no replies wait.
+    #[inline]
+    pub fn has_all_replies(&self) -> bool {
+        self.replies.is_empty() && self.late.is_none()
+    }
+
+    /// Writes replies to the socket. True if it took some bytes.
+    #[inline]
+    pub fn write(&mut self) -> io::Result<bool> {
+        let mut moved = false;
+        self.late.take_if(|late| late.take_ready(self.replies.end()));
+        while !self.replies.is_empty() {
+            match self.stream.try_write(self.replies.filled()) {
+                Ok(taken) => self.replies.consume(taken),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) => return Err(error),
+            }
+            moved = true;
+        }
+        self.replies.release_unless_grown();
+        Ok(moved)
+    }
+
+    pub fn drop_replies(&mut self) {
+        self.replies = Buf::default();
+        self.late = None;
+    }
+
+    /// Whether the socket takes replies that wait, or, with `reads`, has something for the input. If not, this task
+    /// is woken once that changes.
+    pub fn is_ready(&self, input: &Input, reads: bool, cx: &mut Context<'_>) -> bool {
+        let reads = reads && input.wants_bytes();
+        self.late.as_ref().is_some_and(|late| late.is_ready(cx))
+            || !self.replies.is_empty() && self.stream.poll_write_ready(cx).is_ready()
+            || reads && self.stream.poll_read_ready(cx).is_ready()
+            || (self.backlog.as_ref()).is_some_and(|backlog| backlog.is_ready(&self.stream, reads, cx))
+            || (self.reservation.as_ref())
+                .is_some_and(|own| !input.is_deciding() && own.borrower.poll_evicted(cx))
+    }
+
+    // ---- the end
+
+    /// Waits until the client's host has acknowledged all replies, or has taken no byte for `timeout`. If a command arrives
+    /// at a closed socket, the kernel resets the connection, and drops the replies that it still has.
+    pub async fn deliver(&mut self, timeout: Duration) {
+        let mut acknowledged = 0;
+        let mut moved_at = Instant::now();
+        while moved_at.elapsed() < timeout && self.write().is_ok() {
+            let Some(info) = self.stream.tcp_info().filter(|info| info.is_alive) else {
+                return;
+            };
+            if self.replies.is_empty() && info.unsent == 0 && info.unacknowledged == 0 {
+                return;
+            }
+            if info.acknowledged > acknowledged {
+                acknowledged = info.acknowledged;
+                moved_at = Instant::now();
+            }
+            // The client may send its whole pipeline before it reads.
+            let _discarded = self.stream.try_discard(&mut Vec::with_capacity(BUF_MAX));
+            sleep(LOOK_AGAIN).await;
+        }
+    }
+
+    /// Closes the connection in a stop. A pool doesn't close its side of an idle connection, so this waits only briefly.
+    pub async fn dismiss(self, alarm: &mut Alarm) {
+        linger::close_within(self.stream, alarm, DISMISSAL_MAX).await;
+    }
+
+    /// Closes the connection of a client that may still be sending. Closing it at once would cause a reset,
+    /// and the client would lose its last reply.
+    pub async fn linger(self, input: &Input, alarm: &mut Alarm) {
+        match input.progress {
+            _ if input.has_ended() => self.stream.close(),
+            Progress::Commands => linger::close_within(self.stream, alarm, LINGER).await,
+            // It may send the rest of a large value before it reads.
+            Progress::Streaming | Progress::Skipping => linger::close(self.stream, alarm).await,
+        }
+    }
+}
+
+/// How many bytes may wait for a client that doesn't read. After that no more replies are read from the server.
+const REPLIES_BYTES_MAX: usize = 256 * 1024;
+/// How long a client may go on sending before it must have read that its connection has ended.
+const LINGER: Duration = Duration::from_secs(2);
+/// The kernel wakes no task for an acknowledgement.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+const DISMISSAL_MAX: Duration = Duration::from_millis(100);

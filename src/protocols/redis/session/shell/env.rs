@@ -1,0 +1,85 @@
+//! What doesn't change during a session: its gate, its keeper, and who the client is.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::base::Idle;
+use crate::decide::rules::redis::RedisRules;
+use crate::gate::admission::Applicant;
+use crate::gate::{CurrentGate, GateOnCore, Protocol};
+use crate::marks::keeper::Keeper;
+use crate::observe::events::Actor;
+use crate::observe::statement::Stated;
+use crate::protocols::redis::session::machine::Config;
+use crate::protocols::redis::{Core, Gate, Peer, Redis};
+
+/// The environment of a session.
+#[derive(Clone, Copy)]
+pub(in crate::protocols::redis) struct Env<'a> {
+    pub current_gate: &'a CurrentGate<Redis>,
+    /// When a new configuration replaces this gate, another session goes on with the connection.
+    pub serving: &'a GateOnCore<Redis>,
+    /// That of `serving`.
+    pub gate: &'a Gate,
+    pub keeper: &'a Arc<Keeper>,
+    pub peer: &'a Peer,
+    pub idle: &'a Idle,
+}
+
+impl<'a> Env<'a> {
+    pub fn rules(&self) -> &'a RedisRules {
+        &self.gate.settings.rules
+    }
+
+    pub fn core(&self) -> &'a Core {
+        &self.serving.core
+    }
+
+    pub fn listener(&self) -> &'a str {
+        &self.gate.listener.name
+    }
+
+    #[inline]
+    pub fn disconnects_in_outages(&self) -> bool {
+        self.gate.listener.behaviour.disconnects_in_outages
+    }
+
+    pub fn config(&self) -> Config<'a> {
+        let Gate {
+            listener, settings, ..
+        } = self.gate;
+        Config {
+            rules: &settings.rules,
+            sender: self.peer.sender(),
+            checks_logins: listener.access.checks_logins(),
+            has_credentials: settings.credentials().is_some(),
+            has_proof: settings.keys.upstream.proof,
+            disconnects_in_outages: self.disconnects_in_outages(),
+            response_timeout: settings.keys.upstream.response_timeout,
+        }
+    }
+
+    /// The gate of a new configuration, if this connection goes on with it.
+    #[inline]
+    pub fn successor(&self) -> Option<Arc<Gate>> {
+        let latest = self.serving.is_replaced().then(|| self.current_gate.get())?;
+        Redis::follows(self.gate, &latest.gate).then(|| Arc::clone(&latest.gate))
+    }
+
+    /// This client, as the admission sees it.
+    pub fn applicant(&self, write: bool, stated: &'a Stated) -> Applicant<'a> {
+        Applicant {
+            wait_limit: &self.gate.wait_limit,
+            write,
+            by: Actor::Client(self.peer.ip),
+            stated,
+            warnings: &self.gate.decisions(None).warnings,
+        }
+    }
+
+    /// Until when a client that is idle from now on has to send a command.
+    pub fn idle_deadline(&self) -> Option<Instant> {
+        let idle_timeout = self.gate.settings.keys.limits.idle_timeout;
+        idle_timeout.map(|timeout| Instant::now() + timeout)
+    }
+}

@@ -1,0 +1,117 @@
+//! The memory that long pipelines, large commands and large transactions borrow beyond their connection's own share. All
+//! connections of the process borrow from one budget, `max_pipeline_bytes`.
+
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
+use std::task::Context;
+use std::time::{Duration, Instant};
+
+use futures_util::task::AtomicWaker;
+use parking_lot::Mutex;
+
+/// Borrowed bytes. They go back when this is dropped.
+#[derive(Debug)]
+pub(crate) struct Loan(usize);
+
+/// A connection whose commands wait in borrowed memory.
+#[derive(Debug, Default)]
+pub(crate) struct Borrower {
+    /// The size of its backlog.
+    bytes: AtomicUsize,
+    /// Since when its reservation waits for a client that makes no progress.
+    stalled_since: Mutex<Option<Instant>>,
+    is_evicted: AtomicBool,
+    waker: AtomicWaker,
+}
+
+// The counts guard no other memory, so they need no ordering.
+static LENT: AtomicUsize = AtomicUsize::new(0);
+static BORROWERS: Mutex<Vec<Weak<Borrower>>> = Mutex::new(Vec::new());
+
+/// If others need the memory, a stalled client keeps its reservation for this long.
+const STALL_MAX: Duration = Duration::from_secs(3);
+
+impl Loan {
+    /// `None` if all loans together would then be above `limit`.
+    pub(super) fn take(bytes: usize, limit: usize) -> Option<Loan> {
+        let add = |lent: usize| Some(lent + bytes).filter(|lent| *lent <= limit);
+        LENT.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add)
+            .ok()
+            .map(|_| Loan(bytes))
+    }
+}
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        LENT.fetch_sub(self.0, Ordering::Relaxed);
+    }
+}
+
+impl Borrower {
+    pub(super) fn register() -> Arc<Borrower> {
+        let borrower = Arc::default();
+        let mut all = BORROWERS.lock();
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&borrower));
+        borrower
+    }
+
+    /// The connection that holds most, unless that is this one.
+    pub(super) fn larger_one(&self) -> Option<Arc<Borrower>> {
+        let all = BORROWERS.lock();
+        let largest = all
+            .iter()
+            .filter_map(Weak::upgrade)
+            .max_by_key(|other| other.bytes());
+        largest.filter(|other| other.bytes() > self.bytes())
+    }
+
+    /// Evicts all connections that have been stalled for too long. False if there is none.
+    pub(super) fn evict_stalled() -> bool {
+        let is_late = |other: &Arc<Borrower>| {
+            other
+                .stalled_since
+                .lock()
+                .is_some_and(|since| since.elapsed() > STALL_MAX)
+        };
+        let late: Vec<_> = BORROWERS
+            .lock()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(is_late)
+            .collect();
+        for other in &late {
+            other.set_stalled_since(None);
+            other.evict();
+        }
+        !late.is_empty()
+    }
+
+    pub(super) fn set_stalled_since(&self, since: Option<Instant>) {
+        *self.stalled_since.lock() = since;
+    }
+
+    fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn set_bytes(&self, bytes: usize) {
+        self.bytes.store(bytes, Ordering::Relaxed);
+    }
+
+    /// Its session has to give up the commands that wait.
+    pub(super) fn evict(&self) {
+        self.is_evicted.store(true, Ordering::Release);
+        self.waker.wake();
+    }
+
+    pub(super) fn is_evicted(&self) -> bool {
+        self.is_evicted.load(Ordering::Acquire)
+    }
+
+    /// If this is false, the task is woken by an eviction.
+    pub fn poll_evicted(&self, cx: &Context<'_>) -> bool {
+        self.waker.register(cx.waker());
+        self.is_evicted()
+    }
+}

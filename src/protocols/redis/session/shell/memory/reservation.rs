@@ -1,0 +1,93 @@
+//! The memory for a large command that waits for its last key, and for the resources of a large transaction.
+//!
+//! A session reserves it in steps as the bytes come. Without room it stops reading, so its client waits and gets no error.
+//! Half-read commands could then fill the budget and wait for each other. So one session at a time may go beyond the budget,
+//! in the order in which they began to wait. While sessions wait, they evict those whose clients have stalled.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::timeout;
+
+use super::budget::{Borrower, Loan};
+use crate::protocols::redis::session::machine::OWN_BYTES;
+
+/// The memory that one session has borrowed for this. It goes back when this is dropped.
+pub(crate) struct Reservation {
+    pub borrower: Arc<Borrower>,
+    /// Each has [`STEP_BYTES`].
+    loans: Vec<Loan>,
+    overdraft: Option<MutexGuard<'static, ()>>,
+    /// What the session held at its client's last progress. `None` while it doesn't wait for its client.
+    held_at_progress: Option<usize>,
+}
+
+/// The right to go beyond the budget. The fixed limits of a command and of a transaction still apply.
+static OVERDRAFT: Mutex<()> = Mutex::const_new(());
+
+const STEP_BYTES: usize = 256 * 1024;
+/// A client counts as stalled until it has sent this much more.
+const PROGRESS_BYTES: usize = 1024 * 1024;
+/// How often a waiting session looks for room and for stalled clients.
+const LOOK_AGAIN: Duration = Duration::from_millis(200);
+
+impl Reservation {
+    pub(super) fn new() -> Box<Reservation> {
+        Box::new(Reservation {
+            borrower: Borrower::register(),
+            loans: Vec::new(),
+            overdraft: None,
+            held_at_progress: None,
+        })
+    }
+
+    pub(super) fn covers(&self, held: usize) -> bool {
+        self.overdraft.is_some() || self.loans.len() >= steps(held)
+    }
+
+    /// False if the budget has too little room.
+    pub(super) fn borrow(&mut self, held: usize, limit: usize) -> bool {
+        while !self.covers(held)
+            && let Some(loan) = Loan::take(STEP_BYTES, limit)
+        {
+            self.loans.push(loan);
+        }
+        self.covers(held)
+    }
+
+    pub(super) async fn wait_for_room(&mut self, held: usize, limit: usize) {
+        self.excuse_client();
+        // It keeps its place in the queue between the looks.
+        let mut turn = pin!(OVERDRAFT.lock());
+        while !self.borrow(held, limit) {
+            self.overdraft = timeout(LOOK_AGAIN, turn.as_mut()).await.ok();
+            if self.overdraft.is_none() {
+                Borrower::evict_stalled();
+            }
+        }
+    }
+
+    /// The session holds so much, and waits for its client.
+    pub(super) fn await_client(&mut self, held: usize) {
+        self.loans.truncate(steps(held));
+        if self
+            .held_at_progress
+            .is_none_or(|before| before.abs_diff(held) >= PROGRESS_BYTES)
+        {
+            self.held_at_progress = Some(held);
+            self.borrower.set_stalled_since(Some(Instant::now()));
+        }
+    }
+
+    /// The session waits for something else than its client.
+    pub(super) fn excuse_client(&mut self) {
+        self.held_at_progress = None;
+        self.borrower.set_stalled_since(None);
+    }
+}
+
+fn steps(held: usize) -> usize {
+    held.saturating_sub(OWN_BYTES).div_ceil(STEP_BYTES)
+}

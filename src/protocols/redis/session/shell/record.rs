@@ -1,0 +1,218 @@
+//! Records a connection before its first fenced write, so that it can be ended at the server later.
+//!
+//! The gate asks who the connection is on the connection itself, and the client gets none of the answers. A question
+//! would be queued in a transaction, and would use up `ASKING` and `CLIENT CACHING`, so it goes before these. A holder is
+//! asked before its first command: later the answer could be stuck behind replies that the client doesn't read yet.
+//!
+//! A first `MULTI` shares its round trip with the questions, and a first raise shares its wait with the record.
+
+use super::Shell;
+use super::questions::Learned;
+use crate::base::Reason;
+use crate::decide::proof;
+use crate::decide::rules::{Mode, Rules};
+use crate::gate::admission::Refusal;
+use crate::marks::keeper::{Recorded, Recording};
+use crate::observe::paced;
+use crate::protocols::redis::proof::identity::SessionId;
+use crate::protocols::redis::session::machine::{
+    Auth, End, NotSent, RecordStage, Request, Resource, asks, error_reply,
+};
+
+/// What is known and recorded of the connection to the server.
+#[derive(Default)]
+pub(super) struct Record {
+    /// A fenced write may go out without another look at this.
+    is_done: bool,
+    /// The last command counts for the server's next one, so no question may come between them.
+    is_prefixed: bool,
+    /// There has been a chance to ask.
+    has_tried: bool,
+    learned: Learned,
+    begun: Option<Box<Recording>>,
+    recorded: Option<Box<(proof::Session, Recorded)>>,
+}
+
+impl Record {
+    #[inline]
+    pub(super) fn is_done(&self) -> bool {
+        self.is_done
+    }
+
+    pub(super) fn is_asking(&self) -> bool {
+        matches!(self.learned, Learned::Asked(_))
+    }
+
+    /// Who the connection is, or why that is unknown.
+    pub(super) fn identity(&self) -> Result<&SessionId, &'static str> {
+        match &self.learned {
+            Learned::Identity(identity) => Ok(identity),
+            Learned::Never(why) => Err(why),
+            Learned::NotYet | Learned::Asked(_) => Err("the server is busy; try again"),
+        }
+    }
+
+    pub(super) fn into_recorded(self) -> Option<Recorded> {
+        self.recorded.map(|recorded| recorded.1)
+    }
+}
+
+impl Shell<'_> {
+    /// The connection goes on under new settings, which may have another name for its upstream.
+    pub(super) fn renew_record(&mut self) {
+        self.record.is_done = !self.env.gate.settings.keys.upstream.proof;
+        self.show_record();
+    }
+
+    /// Tells the machine how far the record is.
+    pub(super) fn show_record(&mut self) {
+        self.machine.server.record = match self.record.learned {
+            _ if self.record.is_done => RecordStage::Done,
+            Learned::NotYet if !self.record.has_tried => RecordStage::NotAsked,
+            Learned::NotYet if self.has_enforcing_rule() => RecordStage::Postponed,
+            Learned::Asked(_) => RecordStage::Asking,
+            Learned::NotYet | Learned::Identity(_) | Learned::Never(_) => RecordStage::Answered,
+        };
+    }
+
+    /// Begins the first record while a write waits at its fences, if it is known who the connection is.
+    pub(super) fn begin_record(&mut self) {
+        let Record {
+            learned,
+            begun,
+            recorded,
+            ..
+        } = &self.record;
+        if matches!(learned, Learned::Identity(_) | Learned::Never(_))
+            && begun.is_none()
+            && recorded.is_none()
+        {
+            let settle_after = self.env.gate.listener.upstream.settle_after;
+            self.record.begun = Some(Box::new(
+                self.env.keeper.begin_record(self.session(), settle_after),
+            ));
+        }
+    }
+
+    /// Records the connection for this write. It waits for the marks' store as long as the write may wait.
+    pub(super) async fn write_record(&mut self, request: &Request) -> Result<(), NotSent> {
+        self.identify().await?;
+        match self.record.learned {
+            // The server would refuse the write, and a client without the password must cause no record.
+            Learned::NotYet if self.machine.server.auth == Auth::Required => {
+                return self.machine.check_auth();
+            }
+            Learned::Never(why) => self.warn_once("the store doesn't say who a connection is", why),
+            Learned::NotYet | Learned::Asked(_) | Learned::Identity(_) => {}
+        }
+        let session = self.session();
+        if self
+            .record
+            .recorded
+            .as_ref()
+            .is_none_or(|known| known.0 != session)
+        {
+            let settle_after = self.env.gate.listener.upstream.settle_after;
+            let recording = self
+                .env
+                .keeper
+                .record(session.clone(), settle_after, self.record.begun.take());
+            let recorded = match self
+                .meanwhile(tokio::time::timeout(request.timeout, recording))
+                .await?
+            {
+                Ok(Ok(recorded)) => recorded,
+                Ok(Err(error)) => return Err(self.not_recorded(&request.resources, &error.to_string())),
+                Err(_elapsed) => {
+                    return Err(self.not_recorded(&request.resources, "the store doesn't answer"));
+                }
+            };
+            // It is the same connection, so the new record covers its earlier writes too.
+            if let Some(earlier) = self.record.recorded.replace(Box::new((session, recorded))) {
+                earlier.1.ended();
+            }
+        }
+        self.record.is_done = !matches!(self.record.learned, Learned::NotYet);
+        Ok(())
+    }
+
+    fn session(&self) -> proof::Session {
+        proof::Session {
+            upstream: self.env.gate.listener.upstream.to_string().into(),
+            identity: self.record.identity().ok().map(|identity| identity.text().into()),
+        }
+    }
+
+    fn not_recorded(&self, resources: &[Resource], error: &str) -> NotSent {
+        let listener = self.env.listener();
+        paced!(
+            warn,
+            listener,
+            error,
+            "a connection can't be recorded, so its write is refused"
+        );
+        let detail = "the store can't record this connection now; try again";
+        let refusal = match self.env.keeper.is_owner() {
+            true => Refusal::new(Reason::StoreUnavailable, detail).about(&asks(resources), 0),
+            false => Refusal::not_owner(self.env.keeper),
+        };
+        error_reply(refusal, resources).into()
+    }
+
+    // ---- when to ask who the connection is
+
+    /// Whether the server is to be asked before the next command, whatever that is.
+    pub(super) fn is_unknown_holder(&self) -> bool {
+        !self.record.is_done && !self.record.has_tried && self.machine.profile.is_holder
+    }
+
+    /// Sends the questions without a wait, if that is needed and possible now. Then [`Shell::listen`] has to follow.
+    pub(super) fn ask_at_once(&mut self) {
+        if self.may_ask()
+            && let Some(rights) = self.control_and_survey().1.permit()
+        {
+            self.record.learned = self.send_questions(rights);
+            self.record.has_tried = true;
+        }
+    }
+
+    /// Waits for the answers, if questions are on their way.
+    pub(super) async fn listen(&mut self) -> Result<(), End> {
+        if let Learned::Asked(rights) = self.record.learned {
+            self.record.learned = Box::pin(self.learn(rights)).await?;
+        }
+        Ok(())
+    }
+
+    /// Learns who the connection is, if that is needed and possible now.
+    pub(super) async fn identify(&mut self) -> Result<(), End> {
+        let may_ask = self.may_ask();
+        self.record.is_prefixed = false;
+        self.record.has_tried = true;
+        if may_ask {
+            self.record.learned = Box::pin(self.ask()).await?;
+        }
+        self.listen().await
+    }
+
+    /// The same before a command that counts for the server's next one.
+    pub(super) async fn identify_before_prefix(&mut self) -> Result<(), End> {
+        self.identify().await?;
+        self.record.is_prefixed = true;
+        Ok(())
+    }
+
+    fn may_ask(&self) -> bool {
+        let record = &self.record;
+        let is_needed =
+            !record.is_done && matches!(record.learned, Learned::NotYet) && self.has_enforcing_rule();
+        is_needed
+            && !record.is_prefixed
+            && self.machine.profile.transaction.is_none()
+            && !self.machine.server.is_monitor()
+    }
+
+    fn has_enforcing_rule(&self) -> bool {
+        self.env.rules().terms().any(|rule| rule.mode == Mode::Enforce)
+    }
+}

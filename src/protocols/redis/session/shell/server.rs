@@ -1,0 +1,222 @@
+//! The session's connection to the server, and the questions that the gate asks for it on the control connection.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::task::Context;
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use super::Shell;
+use super::spare::Spare;
+use crate::base::Reason;
+use crate::base::pause::Pause;
+use crate::decide::rules::redis::Table;
+use crate::gate::upstream::Conn;
+use crate::observe::paced;
+use crate::protocols::redis::control::{self, Control, ControlError};
+use crate::protocols::redis::keys::{Keys, ask_for_keys};
+use crate::protocols::redis::proof::Survey;
+use crate::protocols::redis::proof::parts::ask_modules;
+use crate::protocols::redis::session::machine::{Auth, ClientId, End, Link, NotSent, Purpose};
+
+/// The connection to the server that belongs to one client.
+#[derive(Default)]
+pub(super) struct Backend {
+    pub conn: Option<Conn>,
+    /// The server's `run_id`, once this connection has told it.
+    pub run: Option<Arc<str>>,
+    pub spare: Option<Spare>,
+    /// The count of the cases when the client's login has last brought a look at old sessions.
+    pub demanded_at: u64,
+}
+
+impl Backend {
+    /// Whether the socket is ready for one of the two. If not, this task is woken once that changes.
+    #[inline]
+    pub fn is_ready(&self, writes: bool, reads: bool, cx: &mut Context<'_>) -> bool {
+        self.conn.as_ref().map(Conn::stream).is_some_and(|stream| {
+            writes && stream.poll_write_ready(cx).is_ready() || reads && stream.poll_read_ready(cx).is_ready()
+        })
+    }
+
+    /// If requests or replies are under way, so that the end is not `in_order`, the connection is reset.
+    pub fn close(self, in_order: bool) {
+        if let Some(conn) = self.conn.filter(|_| in_order) {
+            conn.close();
+        }
+    }
+}
+
+impl Shell<'_> {
+    /// Opens the connection, unless it is open. If such a command calls for it, this also asks who the connection is.
+    pub(super) async fn reach(&mut self, purpose: Purpose) -> Result<(), NotSent> {
+        let is_new = self.backend.conn.is_none();
+        if is_new {
+            self.connect(purpose == Purpose::Login).await?;
+        }
+        let is_multi = purpose == Purpose::Multi;
+        let is_due = |shell: &Self| is_multi || purpose != Purpose::Login && shell.is_unknown_holder();
+        if is_due(self) {
+            self.ask_at_once();
+            // `MULTI` goes in the same round trip as the questions, and `catch_up` follows it.
+            if is_multi && (self.record.is_done() || self.record.is_asking()) {
+                return Ok(());
+            }
+            // The answers tell the server's run, which saves the round trip that checks the table.
+            self.listen().await?;
+        }
+        let has_table = !is_new || self.try_table().await?;
+        if is_due(self) && (has_table || is_multi) {
+            self.identify().await?;
+        }
+        if purpose == Purpose::Prefix {
+            self.identify_before_prefix().await?;
+        }
+        Ok(())
+    }
+
+    /// Gets what [`Shell::reach`] has not waited for before a `MULTI`.
+    pub(super) async fn catch_up(&mut self) -> Result<(), End> {
+        self.listen().await?;
+        self.show_record();
+        self.try_table().await.map(drop)
+    }
+
+    async fn connect(&mut self, logs_in: bool) -> Result<(), NotSent> {
+        let mut conn = self.open_or_spare(logs_in).await?;
+        self.log_in(&mut conn).await?;
+        let is_spare = self.env.core().spare.counts(&conn);
+        self.backend.spare = is_spare.then(|| Spare::from_now(false));
+        self.backend.conn = Some(conn);
+        self.machine.server.link = if is_spare { Link::Spare } else { Link::Open };
+        Ok(())
+    }
+
+    /// Logs in with `upstream.credentials`. No command is sent before the server has agreed, because it would run as
+    /// the default user.
+    async fn log_in(&mut self, conn: &mut Conn) -> Result<(), NotSent> {
+        let settings = &self.env.gate.settings;
+        let Some(credentials) = settings.credentials() else {
+            return Ok(());
+        };
+        let user = credentials.current();
+        let limit = settings.keys.upstream.response_timeout;
+        let answer = self
+            .meanwhile(Box::pin(timeout(limit, control::log_in(conn, &user))))
+            .await?;
+        if let Err(error) = answer.unwrap_or(Err(ControlError::Late(limit))) {
+            let listener = self.env.listener();
+            paced!(warn, listener, %error, "the gate can't log in with upstream.credentials");
+            return Err(error.refusal().into());
+        }
+        self.machine.server.auth = Auth::Accepted;
+        Ok(())
+    }
+
+    // ---- the control connection
+
+    /// The control connection to the server that has this session.
+    pub(super) fn control(&self) -> Control {
+        self.control_and_survey().0
+    }
+
+    pub(super) fn control_and_survey(&self) -> (Control, Arc<Survey>) {
+        let conn = self.backend.conn.as_ref();
+        let (control, survey) = self.env.core().controls.beside(self.env.gate, conn);
+        (control.for_run(self.backend.run.clone()), survey)
+    }
+
+    /// Reads the table early, so that the first write does not have to wait for it. If this fails, each command that
+    /// needs the table asks again.
+    async fn try_table(&mut self) -> Result<bool, End> {
+        match self.table().await {
+            Err(NotSent::End(end)) => Err(end),
+            read => Ok(read.is_ok()),
+        }
+    }
+
+    /// The server's command table. It is read once for each connection.
+    pub(super) async fn table(&mut self) -> Result<Arc<Table>, NotSent> {
+        let table = match self.machine.server.table.clone() {
+            Some(table) => table,
+            None => self.ask_control(self.control().table()).await?,
+        };
+        Ok(Arc::clone(self.machine.server.table.insert(table)))
+    }
+
+    pub(super) async fn ask_for_keys(&mut self, words: &[&[u8]]) -> Result<Keys, NotSent> {
+        let control = self.control();
+        if self
+            .table()
+            .await?
+            .find(words[0], words.get(1).copied())
+            .is_none()
+        {
+            // It may be new on the server.
+            let table = self.ask_control(control.newer_table()).await?;
+            let entry = self
+                .machine
+                .server
+                .table
+                .insert(table)
+                .find(words[0], words.get(1).copied());
+            if let Some(keys) = entry.and_then(|entry| Keys::told_by(entry, words)) {
+                return Ok(keys);
+            }
+        }
+        self.ask_control(ask_for_keys(&control, words)).await
+    }
+
+    async fn ask_control<T>(
+        &mut self,
+        question: impl Future<Output = Result<T, ControlError>>,
+    ) -> Result<T, NotSent> {
+        self.meanwhile(Box::pin(question)).await?.map_err(|error| {
+            let listener = self.env.listener();
+            paced!(warn, listener, %error, "the store can't be asked about its commands");
+            error.refusal().into()
+        })
+    }
+
+    /// Has the server end the command that blocks.
+    pub(super) async fn unblock(&mut self) -> Result<(), End> {
+        let ClientId::Known(id) = self.machine.server.client_id else {
+            paced!(
+                info,
+                "a blocking command can't be ended: the store does not report the connection's client ID"
+            );
+            return Err(End::Lost(Reason::UpstreamFailed));
+        };
+        let control = self.control();
+        let settings = &self.env.gate.settings;
+        if self
+            .machine
+            .pending
+            .first_blocked_mut()
+            .is_some_and(|blocked| blocked.is_of_module)
+            && let Ok(modules) = self.meanwhile(Box::pin(ask_modules(&control))).await?
+            && let Some(blocked) = self.machine.pending.first_blocked_mut()
+        {
+            blocked.is_of_module = settings.cover().gap(&modules).is_some();
+        }
+        let unblocking = timeout(settings.keys.upstream.response_timeout, control.unblock(id));
+        match self.meanwhile(unblocking).await? {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => {
+                paced!(warn, %error, "a blocking command can't be ended");
+                return Err(End::Lost(Reason::UpstreamFailed));
+            }
+            Err(_elapsed) => return Err(End::Lost(Reason::UpstreamTimeout)),
+        }
+        if let Some(since) = self.machine.pending.unblocking_since() {
+            let pause = (since.elapsed() / 2).clamp(UNBLOCK_AGAIN_MIN, UNBLOCK_AGAIN_MAX);
+            self.meanwhile(sleep(Pause::jittered(pause))).await?;
+        }
+        Ok(())
+    }
+}
+
+/// `CLIENT UNBLOCK` does nothing if it comes before the command blocks, so it is repeated.
+const UNBLOCK_AGAIN_MIN: Duration = Duration::from_millis(20);
+const UNBLOCK_AGAIN_MAX: Duration = Duration::from_millis(500);

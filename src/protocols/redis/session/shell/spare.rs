@@ -1,0 +1,168 @@
+//! Room for a new holder while idle connections of an older one have all of `max_connections`.
+//!
+//! A token counts only after the server has accepted its client, and only a command tells the resource. So a client
+//! gets that far on one of a few spare connections. Once its token is admitted, idle sessions that are overtaken close
+//! themselves, and it takes the place of one. No write runs on a spare connection, so it can be closed at any time.
+
+use std::task::Context;
+use std::time::{Duration, Instant};
+
+use super::Shell;
+use super::admission::Occasion;
+use crate::base::Reason;
+use crate::gate::admission::no_connection;
+use crate::gate::upstream::{Conn, NoConn, Slot, Use};
+use crate::protocols::redis::Core;
+use crate::protocols::redis::session::machine::{End, Link, NotSent, Request, Resource, error_reply};
+
+/// The connection has no place among `max_connections`.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Spare {
+    pub until: Instant,
+    /// The client has had its try. The connection ends once all its commands are answered.
+    is_refused: bool,
+}
+
+/// How long a client can keep a spare connection, apart from one wait for its raise and for a place.
+const SPARE_TIME: Duration = Duration::from_secs(5);
+
+impl Spare {
+    pub fn from_now(is_refused: bool) -> Spare {
+        let until = Instant::now() + SPARE_TIME;
+        Spare { until, is_refused }
+    }
+}
+
+impl Shell<'_> {
+    /// Opens a connection to the server, if need be a spare one. A client that neither has a token nor `logs_in` first
+    /// waits for a place.
+    pub(super) async fn open_or_spare(&mut self, logs_in: bool) -> Result<Conn, NotSent> {
+        let Core { pool, spare, .. } = self.env.core();
+        let wanted = self.wanted_use();
+        let may_be_spare = self.env.rules().takes_tokens_of_connections();
+        let is_urgent = may_be_spare && (logs_in || self.machine.profile.is_holder);
+        let connecting = async move {
+            let mut connected = Err(NoConn::Full);
+            for (is_tried, pool, wanted, timeout) in [
+                (is_urgent, pool, wanted, Duration::ZERO),
+                (is_urgent, spare, Use::FencedWrite, Duration::ZERO),
+                (true, pool, wanted, pool.upstream().connect_timeout),
+                (may_be_spare, spare, Use::FencedWrite, Duration::ZERO),
+            ] {
+                if is_tried && matches!(connected, Err(NoConn::Full)) {
+                    connected = pool.connect(wanted, timeout).await;
+                }
+            }
+            connected
+        };
+        let connected = self.meanwhile(Box::pin(connecting)).await?;
+        connected.map_err(|why| error_reply(no_connection(pool, &why, false), &[]).into())
+    }
+
+    /// Which of the connections to the server the client may use.
+    fn wanted_use(&self) -> Use {
+        let profile = &self.machine.profile;
+        // If only transactions have tokens, no client can present one before it has a connection.
+        match !profile.is_reader() && (profile.is_holder || !self.env.rules().takes_tokens_of_connections()) {
+            true => Use::FencedWrite,
+            false => Use::Other,
+        }
+    }
+
+    /// Gets a place in exchange for a spare connection. Returns whether the request's tokens have raised a mark.
+    /// They have to be compared again afterwards.
+    pub(super) async fn get_place(&mut self, request: &Request) -> Result<bool, NotSent> {
+        // It is taken out, because the waits have limits of their own.
+        let spare = self.backend.spare.take();
+        let refused = spare.filter(|spare| spare.is_refused);
+        let holder = request.has_token().then_some(request);
+        let placed = match holder.map_or(Ok(()), |holder| self.machine.look(&holder.resources)) {
+            Err(stale) => Err(stale),
+            Ok(()) if refused.is_some() => Err(self.no_place(false)),
+            Ok(()) => self.wait_for_place(holder).await,
+        };
+        if placed.is_err() {
+            self.backend.spare = refused.or_else(|| Some(Spare::from_now(true)));
+        }
+        placed
+    }
+
+    /// The tokens of a `holder` count first, so that it gets the place of a session that is overtaken.
+    async fn wait_for_place(&mut self, holder: Option<&Request>) -> Result<bool, NotSent> {
+        let pool = &self.env.core().pool;
+        let mut has_raised = false;
+        let mut slot = None;
+        if let Some(holder) = holder {
+            let outcome = self.wait_at_fences(holder, Occasion::Room).await?;
+            has_raised = outcome.ok_or(End::Gone)??.raised;
+            slot = pool.free_slot(Use::FencedWrite);
+        }
+        if slot.is_none() {
+            let _waiting = holder.map(|_| pool.demand().announce());
+            slot = self.meanwhile(pool.next_slot(self.wanted_use())).await?;
+        }
+        self.take_place(slot.ok_or_else(|| self.no_place(has_raised))?);
+        Ok(has_raised)
+    }
+
+    fn take_place(&mut self, slot: Slot) {
+        self.backend.spare = None;
+        if let Some(conn) = &mut self.backend.conn {
+            slot.give_to(conn);
+            self.machine.server.link = Link::Open;
+        }
+    }
+
+    fn no_place(&self, has_raised: bool) -> NotSent {
+        error_reply(
+            no_connection(&self.env.core().pool, &NoConn::Full, has_raised),
+            &[],
+        )
+        .into()
+    }
+
+    /// Gives a spare connection back: by taking a place that is free, or by ending the session.
+    #[cold]
+    pub(super) fn release_spare(&mut self, spare: Spare) -> Result<(), End> {
+        if let Some(slot) = self.env.core().pool.free_slot(self.wanted_use()) {
+            self.take_place(slot);
+            return Ok(());
+        }
+        let is_over = spare.until <= Instant::now();
+        match self.is_resting() {
+            true if is_over || spare.is_refused && self.machine.profile.transaction.is_none() => {
+                self.env.log_close("it has found no place among max_connections");
+                self.end();
+                Err(End::Order)
+            }
+            false if is_over => Err(End::Lost(Reason::Overloaded)),
+            true | false => Ok(()),
+        }
+    }
+
+    /// Whether this session, which has nothing under way, has to end for a new holder. If not, its task is woken when
+    /// the next one comes.
+    #[inline]
+    pub(super) fn must_make_room(&mut self, cx: &Context<'_>) -> bool {
+        let watch = &mut self.tracking.demand;
+        let watch = watch.get_or_insert_with(|| self.env.core().pool.demand().watch(cx));
+        watch.is_anyone_waiting() && self.is_overtaken()
+    }
+
+    /// Whether the connection has used a resource, and its present tokens are stale for all that it has used.
+    #[cold]
+    fn is_overtaken(&self) -> bool {
+        let machine = &self.machine;
+        let used = machine.used.all(&machine.profile.identity);
+        let is_stale = |resource: &Resource| self.env.keeper.fences.has_overtaken(&resource.ask());
+        let is_overtaken = machine.profile.transaction.is_none()
+            && !machine.server.sends_unasked()
+            && !used.is_empty()
+            && used.iter().all(is_stale);
+        if is_overtaken {
+            let why = "its token is stale, and a newer holder needs its place among max_connections";
+            self.env.log_close(why);
+        }
+        is_overtaken
+    }
+}

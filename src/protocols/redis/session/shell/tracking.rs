@@ -1,0 +1,99 @@
+//! Shows a session to the rest of the gate: to a stop that waits for transactions and holders, and to a reload that waits
+//! for writes without a fence.
+
+use super::Shell;
+use crate::decide::rules::redis::Presented;
+use crate::decide::rules::verdict::Claims;
+use crate::gate::upstream::demand::DemandWatch;
+use crate::gate::{Held, TrackedSession};
+use crate::protocols::redis::session::machine::Resource;
+
+#[derive(Default)]
+pub(super) struct Tracking {
+    /// Only with `stop_waits_for_sessions`.
+    holder: Option<TrackedSession>,
+    /// A transaction that arrives whole never has this.
+    transaction: Option<TrackedSession>,
+    pub demand: Option<DemandWatch>,
+}
+
+impl Shell<'_> {
+    /// Call it after the machine has taken commands or replies.
+    #[inline]
+    pub(super) fn track(&mut self) {
+        let machine = &self.machine;
+        let blocking = machine.pending.blocking();
+        self.open
+            .set_loose(blocking.is_some_and(|reply| reply.exposure.lacks_token));
+        if !machine
+            .profile
+            .transaction
+            .as_ref()
+            .is_some_and(|open| open.is_tracked)
+        {
+            self.tracking.transaction = None;
+        }
+        if self.env.gate.settings.keys.limits.stop_waits_for_sessions || self.tracking.holder.is_some() {
+            self.track_holder();
+        }
+    }
+
+    fn track_holder(&mut self) {
+        let gate = self.env.gate;
+        let profile = &self.machine.profile;
+        // A transaction's token ends with it.
+        if profile.identity.is_of_transaction() {
+            return;
+        }
+        let used = self.machine.used.latest(&profile.identity).last();
+        let held = used.and_then(Resource::held).or_else(|| self.first_token());
+        let Some(held) = held.filter(|_| gate.settings.keys.limits.stop_waits_for_sessions) else {
+            self.tracking.holder = None;
+            return;
+        };
+        let tracked = &mut self.tracking.holder;
+        let tracked = tracked.get_or_insert_with(|| gate.phase.sessions.track_holder(&gate.listener));
+        if !tracked.has(held) {
+            tracked.describe_holder(self.env.peer.ip, &profile.stated(), held);
+        }
+    }
+
+    /// The token for the first fence, which has the slot 0.
+    fn first_token(&self) -> Option<Held<'static>> {
+        let Presented::Token(token, _) = self.machine.profile.identity.presents(0) else {
+            return None;
+        };
+        let mut fences = self.env.rules().rules.iter().flat_map(|rule| &rule.fences);
+        Some(Held {
+            resource: None,
+            token,
+            format: fences.next()?.format,
+        })
+    }
+
+    /// The session waits for its client. If a transaction is open, a stop waits for its end.
+    #[inline]
+    pub(super) fn rest(&mut self) {
+        // Otherwise the session has to deliver its last replies in a stop, so the stop must not end its task.
+        if !self.env.disconnects_in_outages() {
+            self.env.idle.rest();
+        }
+        if let Some(open) = &mut self.machine.profile.transaction
+            && !std::mem::replace(&mut open.is_tracked, true)
+        {
+            self.track_transaction();
+        }
+    }
+
+    #[cold]
+    fn track_transaction(&mut self) {
+        let gate = self.env.gate;
+        let tracked = gate.phase.sessions.track(&gate.listener);
+        tracked.describe(
+            self.env.peer.ip,
+            self.machine.profile.stated().into(),
+            &Claims::default(),
+        );
+        self.tracking.transaction = Some(tracked);
+    }
+}

@@ -1,0 +1,225 @@
+//! Waits for the two sockets, and for fences that this client may hold up, as long as the deadlines allow.
+
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+use smallvec::SmallVec;
+
+use super::Shell;
+use crate::base::Reason;
+use crate::marks::keeper::{Flight, Watch};
+use crate::observe::CutReason;
+use crate::protocols::redis::session::machine::{End, Presence};
+
+/// Which action of the client ends a wait.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum WakeOn {
+    /// It sends something.
+    Input,
+    /// It leaves. The bytes that it has sent are not read.
+    Hangup,
+    /// Nothing.
+    Nothing,
+}
+
+/// What ended a wait.
+enum Woken<T> {
+    /// The future that the caller has added is ready.
+    Ready(T),
+    /// Bytes can be moved, or something has changed.
+    GoOn,
+    /// The time is over.
+    Late,
+}
+
+impl Shell<'_> {
+    /// Waits, because nothing can be moved now.
+    pub(super) async fn wait(&mut self) -> Result<(), End> {
+        let gate = self.env.gate;
+        let is_resting = self.is_resting();
+        let disconnects = self.env.disconnects_in_outages();
+        let owes_nothing = is_resting || disconnects && self.machine.only_listens();
+        if owes_nothing && gate.phase.is_closed() {
+            return Err(End::Order);
+        }
+        // The machine is told after this, so that it misses no reload.
+        let latest = self
+            .machine
+            .exposed_command()
+            .map(|_| self.env.current_gate.get());
+        if latest.is_some() {
+            self.tell_of_gate();
+        }
+        if self
+            .machine
+            .on_stall(self.client.takes_replies(), Instant::now())?
+        {
+            return Ok(());
+        }
+        let awaits_stop = self.machine.pending.is_blocked() || disconnects && owes_nothing;
+        let mut closed = pin!(gate.phase.closed());
+        let mut reloaded = pin!(latest.as_ref().map(|latest| latest.replacing()));
+        let mut changes =
+            |cx: &mut Context<'_>| match reloaded.as_mut().as_pin_mut().map(|next| next.poll(cx)) {
+                Some(Poll::Ready(())) => Poll::Ready(()),
+                _ if awaits_stop => closed.as_mut().poll(cx),
+                _ => Poll::Pending,
+            };
+        let idle_until = self.env.idle_deadline().filter(|_| is_resting);
+        if is_resting {
+            self.narrow_window();
+            self.rest();
+        }
+        let wake_on = match self.machine.waits_for_new_rules() && !self.client.is_evicted() {
+            true => WakeOn::Nothing,
+            false => WakeOn::Input,
+        };
+        let woken = loop {
+            let until = idle_until.map(|until| self.slow_reader.deadline(until));
+            match self.pause(wake_on, until, &mut changes).await {
+                Ok(Woken::Late) if !self.has_been_idle() => {}
+                woken => break woken,
+            }
+        };
+        if is_resting && !self.env.idle.wake() {
+            // The task is about to be ended, and no command has begun.
+            return Err(End::Order);
+        }
+        match woken? {
+            Woken::GoOn | Woken::Ready(()) => Ok(()),
+            Woken::Late => Err(End::Order),
+        }
+    }
+
+    /// Ready when a resting client has been idle for too long. `until` is its deadline if it reads no earlier replies.
+    pub(super) fn poll_idle(&mut self, cx: &mut Context<'_>, until: Instant) -> Poll<()> {
+        loop {
+            ready!(self.alarm.poll(cx, self.slow_reader.deadline(until)));
+            if self.has_been_idle() {
+                return Poll::Ready(());
+            }
+        }
+    }
+
+    /// `idle_timeout` is over. A client that still reads replies from the kernel's buffers gets more time.
+    #[cold]
+    fn has_been_idle(&mut self) -> bool {
+        let timeout = self.env.gate.settings.keys.limits.idle_timeout;
+        let info = self.client.stream.tcp_info();
+        let is_idle = timeout.is_none_or(|timeout| !self.slow_reader.client_reads(info, timeout));
+        if is_idle {
+            CutReason::Idle.log(self.env.listener(), self.env.peer.ip);
+        }
+        is_idle
+    }
+
+    /// Waits for a future that has a time limit of its own. Everything but the client's commands goes on
+    /// meanwhile, because the future may depend on replies to earlier commands of this connection.
+    pub(super) async fn meanwhile<T>(&mut self, ready: impl Future<Output = T>) -> Result<T, End> {
+        // It ends early only if the client has left.
+        let done = self.drive(WakeOn::Nothing, ready).await?;
+        done.ok_or(End::Gone)
+    }
+
+    /// The same. With [`WakeOn::Hangup`] it gives `None` if the client leaves.
+    pub(super) async fn drive<T>(
+        &mut self,
+        wake_on: WakeOn,
+        ready: impl Future<Output = T>,
+    ) -> Result<Option<T>, End> {
+        let mut ready = pin!(ready);
+        loop {
+            while self.pump()? {}
+            let woken = self.pause(wake_on, None, |cx| ready.as_mut().poll(cx)).await?;
+            // The answer may depend on a stop that has begun meanwhile.
+            self.tell_of_gate();
+            if let Woken::Ready(done) = woken {
+                return Ok(Some(done));
+            }
+            if wake_on == WakeOn::Hangup && self.machine.input.presence == Presence::Gone {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Waits until the server has replied to all commands.
+    pub(super) async fn await_replies(&mut self) -> Result<(), End> {
+        loop {
+            while self.pump()? {}
+            if !self.machine.pending.awaits_server() {
+                return Ok(());
+            }
+            if self.machine.is_paused() {
+                Box::pin(self.admit_again()).await?;
+            } else {
+                self.pause(WakeOn::Nothing, None, |_| Poll::<()>::Pending).await?;
+            }
+        }
+    }
+
+    /// Waits until something can be moved, until `also` is ready, or until the time `until`. No byte is lost
+    /// by that, because nothing is read here.
+    async fn pause<T>(
+        &mut self,
+        wake_on: WakeOn,
+        until: Option<Instant>,
+        mut also: impl FnMut(&mut Context<'_>) -> Poll<T>,
+    ) -> Result<Woken<T>, End> {
+        let Shell {
+            machine,
+            client,
+            backend,
+            ..
+        } = self;
+        let takes_replies = client.takes_replies();
+        let reply_deadline = machine.reply_deadline(takes_replies);
+        let backlog_deadline = client.backlog.as_ref().and_then(|backlog| backlog.deadline());
+        let spare_deadline = backend.spare.map(|spare| spare.until);
+        let look_at = spare_deadline.into_iter().chain(backlog_deadline).min();
+        let deadline = reply_deadline.into_iter().chain(until).chain(look_at).min();
+        let watched = machine.flights_to_watch(takes_replies);
+        let mut watches: SmallVec<[Watch<'_>; 1]> = watched.map(Flight::watch).collect();
+        let reads = wake_on == WakeOn::Input && !machine.is_ending();
+        let mut is_shut = false;
+        let mut has_left = false;
+        let mut left = pin!(client.stream.left());
+        let woken = poll_fn(|cx| {
+            if let Poll::Ready(done) = also(cx) {
+                return Poll::Ready(Ok(Woken::Ready(done)));
+            }
+            if machine.context.poll_lapsed(cx).is_ready() {
+                return Poll::Ready(Err(End::Lost(Reason::NotOwner)));
+            }
+            if !machine.is_ending() && self.open.poll_outdated(cx).is_ready() {
+                return Poll::Ready(Ok(Woken::GoOn));
+            }
+            is_shut = watches.iter_mut().any(|watch| watch.poll_shut(cx).is_ready());
+            has_left = wake_on == WakeOn::Hangup && left.as_mut().poll(cx).is_ready();
+            if is_shut
+                || has_left
+                || client.is_ready(&machine.input, reads, cx)
+                || backend.is_ready(machine.wants_to_write(), takes_replies, cx)
+            {
+                return Poll::Ready(Ok(Woken::GoOn));
+            }
+            let Some(deadline) = deadline else {
+                return Poll::Pending;
+            };
+            self.alarm.poll(cx, deadline).map(|()| match reply_deadline {
+                // The server has been silent for too long, so the commands that it has got are in doubt.
+                Some(late) if late <= Instant::now() => Err(End::Lost(Reason::UpstreamTimeout)),
+                _ if look_at == Some(deadline) => Ok(Woken::GoOn),
+                _ => Ok(Woken::Late),
+            })
+        })
+        .await;
+        if has_left {
+            machine.input.presence = Presence::Gone;
+        } else if is_shut {
+            machine.on_fence_shut(Instant::now());
+        }
+        woken
+    }
+}
