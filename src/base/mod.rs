@@ -5,6 +5,8 @@ pub mod atomic;
 pub mod buf;
 pub mod cert;
 pub mod clock;
+#[cfg(test)]
+pub(crate) mod dice;
 pub(crate) mod encoding;
 pub mod field;
 pub(crate) mod home;

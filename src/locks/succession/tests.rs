@@ -1,5 +1,6 @@
 //! A simulated election with gaps, and the cases that chance would seldom find.
 
+use crate::base::dice::Dice;
 use std::sync::LazyLock;
 
 use super::{Candidacy, Identity, Number, Record, Succession};
@@ -31,15 +32,6 @@ fn number_of(succession: &Succession) -> Option<Number> {
 
 fn is_out(succession: &Succession) -> bool {
     matches!(succession.candidacy(), Candidacy::Out(_))
-}
-
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, end: usize) -> usize {
-        self.0 = (self.0.wrapping_mul(6_364_136_223_846_793_005)).wrapping_add(1_442_695_040_888_963_407);
-        usize::try_from(self.0 >> 33).unwrap() % end
-    }
 }
 
 /// The true history. The process is B, and so was its predecessor.

@@ -66,6 +66,8 @@ use self::reader::ReplyReader;
 pub(super) use self::resource::{Resource, asks, error_reply};
 pub(super) use self::server::{Auth, ClientId, Link, RecordStage, Server};
 use self::used::Used;
+#[cfg(test)]
+use super::tests::Mistake;
 use crate::base::Reason;
 use crate::decide::rules::redis::{Act, Identity, Notes, RedisRules};
 use crate::decide::rules::{Renaming, Rules, Sender, changes_locks};

@@ -225,6 +225,8 @@ impl<C: Context> Machine<'_, C> {
     /// The socket has taken `total` bytes in all. `is_sealed`: it has also taken a part of a TLS record.
     #[inline]
     pub fn on_sent(&mut self, result: Sent, total: u64, is_sealed: bool, now: Instant) {
+        #[cfg(test)]
+        let is_sealed = is_sealed && !super::Mistake::IgnoresSealedRecord.is_made();
         self.now = now;
         self.outbox
             .note_write(total, is_sealed, !matches!(result, Sent::Blocked), now);

@@ -129,6 +129,8 @@ impl<C: Context> Machine<'_, C> {
             self.check_exec(frame)?;
         }
         let is_unblocked = frame.is_broken_off() && frame.starts_with(UNBLOCKED);
+        #[cfg(test)]
+        let is_unblocked = is_unblocked && !super::Mistake::TrustsUnblock.is_made();
         if is_unblocked {
             return self.on_unblocked(frame);
         }

@@ -131,6 +131,10 @@ impl<C: Context> Machine<'_, C> {
         if !self.outbox.is_holding() {
             return;
         }
+        #[cfg(test)]
+        if super::Mistake::TrustsMulti.is_made() {
+            return self.outbox.release();
+        }
         let admit = |reply: &mut PendingReply<C::Flight>| {
             if !reply.resources.is_empty() {
                 reply.flight = self.context.admit(&reply.resources, true)?;

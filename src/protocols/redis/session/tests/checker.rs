@@ -1,0 +1,151 @@
+//! The rules of the simulation. The checker sees what the clients send and read, and what the server runs. It knows nothing
+//! of flights.
+
+use std::collections::BTreeSet;
+
+use super::fences::{Marks, RESOURCES};
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rule {
+    /// Each command gets one reply, in order. Only a fault may end a connection without them.
+    OneReplyInOrder,
+    /// No write is sent with a stale token, and none runs after a newer holder was let in.
+    NothingStale,
+    RefusedHasNotRun,
+    RunsOnce,
+    /// No client holds up a raise for ever.
+    RaisesEnd,
+}
+
+/// Something rare, which the runs have to reach if they are to show anything.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Scene {
+    CutBeforeSending,
+    CutInTheMiddle,
+    CutInTlsRecord,
+    AdmittedAgain,
+    LargeCommand,
+    LongPipeline,
+    RaisedAhead,
+    TransactionRuns,
+    MultiIsRefused,
+    PopIsUnblocked,
+    PopRunsAfterUnblock,
+    PopIsRetried,
+    NewRules,
+    WriteRunsAfterItsConnection,
+    SlowReaderIsDropped,
+}
+
+impl Scene {
+    pub const ALL: [Scene; 15] = [
+        Scene::CutBeforeSending,
+        Scene::CutInTheMiddle,
+        Scene::CutInTlsRecord,
+        Scene::AdmittedAgain,
+        Scene::LargeCommand,
+        Scene::LongPipeline,
+        Scene::RaisedAhead,
+        Scene::TransactionRuns,
+        Scene::MultiIsRefused,
+        Scene::PopIsUnblocked,
+        Scene::PopRunsAfterUnblock,
+        Scene::PopIsRetried,
+        Scene::NewRules,
+        Scene::WriteRunsAfterItsConnection,
+        Scene::SlowReaderIsDropped,
+    ];
+}
+
+/// A command that touches data. Its index is its id, which stands at the end of its keys.
+struct Operation {
+    /// Indexes into [`RESOURCES`]. A read has none.
+    writes: Vec<usize>,
+    token: Option<u64>,
+    /// The rule for `new:` has to count for it.
+    obeys_new_rules: bool,
+    has_run: bool,
+    is_refused: bool,
+}
+
+#[derive(Default)]
+pub struct Checker {
+    operations: Vec<Operation>,
+    has_new_rules: bool,
+    /// The first one.
+    pub violation: Option<(Rule, String)>,
+    pub scenes: BTreeSet<Scene>,
+    pub history: Vec<String>,
+}
+
+impl Checker {
+    pub fn require(&mut self, holds: bool, rule: Rule, what: impl FnOnce() -> String) {
+        if !holds && self.violation.is_none() {
+            self.violation = Some((rule, what()));
+        }
+    }
+
+    pub fn note(&mut self, scene: Scene) {
+        self.scenes.insert(scene);
+    }
+
+    /// A client makes a command. Returns its id.
+    pub fn begin(&mut self, writes: &[usize], token: Option<u64>) -> usize {
+        self.operations.push(Operation {
+            writes: writes.to_vec(),
+            token,
+            obeys_new_rules: self.has_new_rules,
+            has_run: false,
+            is_refused: false,
+        });
+        self.operations.len() - 1
+    }
+
+    /// Later commands must obey the new rules.
+    pub fn reload_begins(&mut self) {
+        self.has_new_rules = true;
+    }
+
+    /// Now the earlier ones too.
+    pub fn reload_ends(&mut self) {
+        for operation in &mut self.operations {
+            operation.obeys_new_rules = self.has_new_rules;
+        }
+    }
+
+    /// The server runs a command. `sent` are the marks when the gate could last have stopped it.
+    pub fn runs(&mut self, id: usize, sent: &Marks, now: &Marks) {
+        let operation = &mut self.operations[id];
+        let has_run = std::mem::replace(&mut operation.has_run, true);
+        let is_stale = |&resource: &usize| {
+            let is_fenced = !RESOURCES[resource].starts_with("new") || operation.obeys_new_rules;
+            let is_overtaken = match operation.token {
+                Some(token) => token != sent[resource].highest,
+                None => !RESOURCES[resource].starts_with("free"),
+            };
+            is_fenced && (is_overtaken || sent[resource].raises != now[resource].raises)
+        };
+        let stale = operation.writes.iter().copied().find(is_stale);
+        let token = operation.token;
+        let is_refused = operation.is_refused;
+        self.require(!is_refused, Rule::RefusedHasNotRun, || {
+            format!("{id} runs after its refusal")
+        });
+        self.require(!has_run, Rule::RunsOnce, || format!("{id} runs again"));
+        self.require(stale.is_none(), Rule::NothingStale, || {
+            format!("{id} with {token:?} writes {stale:?}; sent at {sent:?}, runs at {now:?}")
+        });
+    }
+
+    /// The client has learned that the command has no effect.
+    pub fn refused(&mut self, id: usize) {
+        self.operations[id].is_refused = true;
+        self.require(!self.has_run(id), Rule::RefusedHasNotRun, || {
+            format!("{id} is refused after it ran")
+        });
+    }
+
+    pub fn has_run(&self, id: usize) -> bool {
+        self.operations[id].has_run
+    }
+}

@@ -1,0 +1,213 @@
+//! A client on one connection. It sends commands without waiting for replies, and matches each reply to its command.
+
+use std::collections::VecDeque;
+
+use super::checker::{Checker, Rule, Scene};
+use super::fences::RESOURCES;
+use crate::base::dice::Dice;
+use crate::wire::resp::{Replies, Value, write_command};
+
+#[derive(Default)]
+pub struct Client {
+    token: Option<u64>,
+    /// The bytes that the gate has not read yet.
+    pub unsent: VecDeque<u8>,
+    /// The bytes from the gate that it has not read yet.
+    pub unread: Vec<u8>,
+    expected: VecDeque<Expected>,
+    /// The commands that have got `QUEUED`.
+    queued: Vec<Expected>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Expected {
+    Data {
+        id: usize,
+    },
+    /// The gate answers it with nothing when its time is over.
+    PopWithTimeout {
+        id: usize,
+    },
+    Word(&'static str),
+    Exec,
+    Discard,
+}
+
+impl Client {
+    fn send(&mut self, expected: Option<Expected>, command: &str) {
+        let mut bytes = Vec::new();
+        write_command(
+            &mut bytes,
+            command
+                .split(' ')
+                .map(str::as_bytes)
+                .collect::<Vec<_>>()
+                .into_iter(),
+        );
+        self.unsent.extend(bytes);
+        self.expected.extend(expected);
+    }
+
+    pub fn present(&mut self, token: u64, dice: &mut Dice) {
+        self.token = Some(token);
+        let start = dice.pick(&["FENCE ", "CLIENT SETNAME fencing-token="]);
+        self.send(Some(Expected::Word("OK")), &format!("{start}{token}"));
+    }
+
+    /// Sends the next piece of work.
+    pub fn work(&mut self, dice: &mut Dice, checker: &mut Checker) {
+        let resource = self.resource(dice);
+        match dice.below(100) {
+            0..35 => (0..=dice.below(4)).for_each(|_| self.touch(self.resource(dice), dice, checker)),
+            35..70 => self.transaction(dice, checker),
+            70..90 => self.pop(resource, dice, checker),
+            90..94 => self.send(Some(Expected::Word("PONG")), "PING"),
+            94..97 => {
+                self.send(None, "CLIENT REPLY SKIP");
+                self.touch(resource, dice, checker);
+                self.expected.pop_back();
+            }
+            97..99 => {
+                checker.note(Scene::LongPipeline);
+                (0..100).for_each(|_| self.set(resource, "v", checker));
+            }
+            _ => {
+                checker.note(Scene::LargeCommand);
+                self.set(resource, &"v".repeat(100_000), checker);
+            }
+        }
+    }
+
+    fn resource(&self, dice: &mut Dice) -> usize {
+        match self.token {
+            Some(_) => dice.pick(&[0, 0, 0, 1, 2, 3]),
+            None => dice.pick(&[0, 2, 2, 2, 3, 3]),
+        }
+    }
+
+    fn touch(&mut self, resource: usize, dice: &mut Dice, checker: &mut Checker) {
+        let (name, writes) = match dice.below(8) {
+            0 => ("GET", vec![]),
+            1 => ("LRANGE", vec![]),
+            2 => ("DEL", vec![resource, self.resource(dice)]),
+            _ => return self.set(resource, "v", checker),
+        };
+        let id = checker.begin(&writes, self.token);
+        let keys = [&resource].into_iter().chain(writes.get(1));
+        let keys: Vec<_> = keys.map(|key| format!("{}:{id}", RESOURCES[*key])).collect();
+        self.send(Some(Expected::Data { id }), &format!("{name} {}", keys.join(" ")));
+    }
+
+    pub fn set(&mut self, resource: usize, value: &str, checker: &mut Checker) {
+        let id = checker.begin(&[resource], self.token);
+        self.send(
+            Some(Expected::Data { id }),
+            &format!("SET {}:{id} {value}", RESOURCES[resource]),
+        );
+    }
+
+    fn pop(&mut self, resource: usize, dice: &mut Dice, checker: &mut Checker) {
+        let id = checker.begin(&[resource], self.token);
+        let (expected, timeout) = dice.pick(&[
+            (Expected::Data { id }, "0"),
+            (Expected::PopWithTimeout { id }, "0.1"),
+        ]);
+        self.send(
+            Some(expected),
+            &format!("BLPOP {}:{id} {timeout}", RESOURCES[resource]),
+        );
+    }
+
+    fn transaction(&mut self, dice: &mut Dice, checker: &mut Checker) {
+        self.send(Some(Expected::Word("OK")), "MULTI");
+        if let Some(token) = self.token.filter(|_| dice.one_in(3)) {
+            self.send(Some(Expected::Word("OK")), &format!("FENCE {token}"));
+        }
+        for _ in 0..dice.below(4) {
+            let resource = self.resource(dice);
+            match dice.one_in(12) {
+                true => self.pop(resource, dice, checker),
+                false => self.touch(resource, dice, checker),
+            }
+        }
+        match dice.one_in(8) {
+            true => self.send(Some(Expected::Discard), "DISCARD"),
+            false => self.send(Some(Expected::Exec), "EXEC"),
+        }
+    }
+
+    /// Reads the whole replies that have come.
+    pub fn read(&mut self, checker: &mut Checker) {
+        while let Ok((len, true)) = Replies::default().read(&self.unread) {
+            let reply = Value::read(&self.unread[..len]).unwrap();
+            let text = self.unread.drain(..len).as_slice().escape_ascii().to_string();
+            let expected = self.expected.pop_front();
+            checker
+                .history
+                .push(format!("client reads {text:.70} for {expected:?}"));
+            let fits = expected.is_some_and(|expected| self.take(expected, &reply, checker));
+            checker.require(fits, Rule::OneReplyInOrder, || {
+                format!("{text} is no reply for {expected:?}")
+            });
+        }
+    }
+
+    /// Whether the reply can belong to such a command.
+    fn take(&mut self, expected: Expected, reply: &Value, checker: &mut Checker) -> bool {
+        let has_no_effect = reply.has_code("FENCED") || reply.has_code("ERR") || reply.has_code("NOPERM");
+        match (expected, reply) {
+            (Expected::Exec, Value::List(replies)) => {
+                let queued = std::mem::take(&mut self.queued);
+                let mut pairs = queued.iter().zip(replies);
+                queued.len() == replies.len()
+                    && pairs.all(|(queued, reply)| self.take(*queued, reply, checker))
+            }
+            (Expected::Exec | Expected::Discard, _) => {
+                let ids = self.queued.drain(..).filter_map(Expected::id);
+                ids.for_each(|id| checker.refused(id));
+                has_no_effect
+                    || reply.has_code("EXECABORT")
+                    || matches!(expected, Expected::Discard) && reply.as_str() == Some("OK")
+            }
+            _ if reply.as_str() == Some("QUEUED") => {
+                self.queued.push(expected);
+                true
+            }
+            (Expected::Word(word), _) => has_no_effect || reply.as_str() == Some(word),
+            (Expected::PopWithTimeout { id }, Value::Null) => {
+                checker.refused(id);
+                true
+            }
+            (Expected::Data { id } | Expected::PopWithTimeout { id }, _) if has_no_effect => {
+                checker.refused(id);
+                true
+            }
+            (Expected::Data { id } | Expected::PopWithTimeout { id }, _) => {
+                let named = reply.integer().or_else(|| reply.list().first()?.integer());
+                named == id.try_into().ok() && checker.has_run(id)
+            }
+        }
+    }
+
+    pub fn has_all_replies(&self) -> bool {
+        self.expected.is_empty()
+    }
+
+    /// The connection has ended in order. A library would repeat the commands without a reply, so none of them may run.
+    pub fn on_orderly_end(&mut self, checker: &mut Checker) {
+        self.read(checker);
+        let unanswered = self.queued.iter().chain(&self.expected);
+        unanswered
+            .filter_map(|expected| expected.id())
+            .for_each(|id| checker.refused(id));
+    }
+}
+
+impl Expected {
+    fn id(self) -> Option<usize> {
+        match self {
+            Expected::Data { id } | Expected::PopWithTimeout { id } => Some(id),
+            Expected::Word(_) | Expected::Exec | Expected::Discard => None,
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! A seeded simulation around the real machine. Several clients work through one gate on a model of Redis, and each step of
+//! each part comes in a random order.
+//!
+//! | file | stands for |
+//! | --- | --- |
+//! | `client.rs` | a client with pipelines, transactions and blocking pops |
+//! | `session.rs` | the shell |
+//! | `fences.rs` | the keeper and its flights |
+//! | `socket.rs` | the connection to the server, with or without TLS |
+//! | `redis.rs` | the server |
+//! | `world.rs` | the order of the steps, and the faults |
+//! | `checker.rs` | the rules that must hold |
+//!
+//! `FENCEGATE_SEED` is the first seed, and `FENCEGATE_ROUNDS` the number of runs.
+
+mod checker;
+mod client;
+mod fences;
+mod redis;
+mod session;
+mod socket;
+mod world;
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::panic::catch_unwind;
+
+use self::checker::{Rule, Scene};
+use self::world::World;
+
+/// A deliberate mistake in the machine, which the simulation must find.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Mistake {
+    /// The commands behind an assumed `MULTI` are sent without flights of their own.
+    TrustsMulti,
+    /// A request is taken back although the socket has begun its TLS record.
+    IgnoresSealedRecord,
+    /// The error of `CLIENT UNBLOCK` counts as the end of a command.
+    TrustsUnblock,
+}
+
+thread_local! {
+    static MISTAKE: Cell<Option<Mistake>> = const { Cell::new(None) };
+}
+
+impl Mistake {
+    pub(super) fn is_made(self) -> bool {
+        MISTAKE.get() == Some(self)
+    }
+}
+
+fn seeds() -> Range<u64> {
+    let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
+    let first = number("FENCEGATE_SEED").unwrap_or(0);
+    first..first + number("FENCEGATE_ROUNDS").unwrap_or(1000)
+}
+
+#[test]
+fn no_order_of_events_breaks_a_rule() {
+    let mut scenes = BTreeSet::new();
+    for seed in seeds() {
+        let checker = World::run(seed);
+        if let Some((rule, what)) = &checker.violation {
+            panic!(
+                "seed {seed} breaks {rule:?}: {what}\n{}",
+                checker.history.join("\n")
+            );
+        }
+        scenes.extend(checker.scenes);
+    }
+    if seeds().count() >= 1000 {
+        assert_eq!(scenes, Scene::ALL.into(), "the runs must reach each scene");
+    }
+}
+
+#[track_caller]
+fn assert_found(mistake: Mistake, rule: Rule) {
+    MISTAKE.set(Some(mistake));
+    // A panic doesn't count, because a rule has to find the mistake.
+    let violation = |seed| catch_unwind(|| World::run(seed).violation).ok().flatten();
+    let breaks = |seed| violation(seed).is_some_and(|(broken, _)| broken == rule);
+    assert!((0..1000).any(breaks), "no run has found {mistake:?} by {rule:?}");
+}
+
+#[test]
+fn a_transaction_that_trusts_multi_sends_a_stale_write() {
+    assert_found(Mistake::TrustsMulti, Rule::NothingStale);
+}
+
+#[test]
+fn a_request_that_is_taken_out_of_its_tls_record_runs_although_it_is_refused() {
+    assert_found(Mistake::IgnoresSealedRecord, Rule::RefusedHasNotRun);
+}
+
+#[test]
+fn a_pop_that_is_unblocked_without_a_probe_runs_although_it_is_refused() {
+    assert_found(Mistake::TrustsUnblock, Rule::RefusedHasNotRun);
+}

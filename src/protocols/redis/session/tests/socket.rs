@@ -1,0 +1,54 @@
+//! The gate's socket to the server. It takes only so many bytes at a time. With TLS it can take a part of a record, and
+//! then has to finish that record as it is.
+
+use std::io;
+
+use crate::gate::upstream::queued::Socket;
+
+#[derive(Default)]
+pub struct ServerSocket {
+    pub has_tls: bool,
+    /// How many bytes the next write can take.
+    pub room: usize,
+    /// The bytes that were taken, and can't be stopped any more.
+    pub taken: Vec<u8>,
+    sent: u64,
+    /// The text of the record that is begun, and how many of its bytes are not taken yet.
+    record: Vec<u8>,
+    left: usize,
+}
+
+const RECORD_MAX: usize = 4096;
+
+impl Socket for ServerSocket {
+    fn sent(&self) -> u64 {
+        self.sent
+    }
+
+    fn sealed(&self) -> usize {
+        self.record.len()
+    }
+
+    fn exact_len(&self, len: usize) -> usize {
+        if self.has_tls { len.min(RECORD_MAX) } else { len }
+    }
+
+    fn write(&mut self, bytes: &[u8], _: bool) -> io::Result<usize> {
+        if self.room == 0 {
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+        if self.record.is_empty() {
+            let len = bytes.len().min(if self.has_tls { RECORD_MAX } else { self.room });
+            self.record = bytes[..len].to_vec();
+            self.left = len;
+        }
+        self.left = self.left.saturating_sub(self.room);
+        if self.left > 0 {
+            return Ok(0);
+        }
+        let len = self.record.len();
+        self.taken.append(&mut self.record);
+        self.sent += len as u64;
+        Ok(len)
+    }
+}
