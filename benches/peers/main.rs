@@ -11,7 +11,7 @@
 //! - Words after `--` select the cases whose names contain them, for example `h2` or `put-1m`.
 //! - The word `cost` selects small requests for HTTP, Redis and PostgreSQL, with haproxy, pgbouncer and 7 turns.
 //! - The word `instructions` runs these cases once under valgrind, or those of them that further words select.
-//!   `instructions json` counts the case with its id in JSON.
+//!   `instructions json` counts the case with its id in JSON, and `instructions redis` all seven cases of Redis.
 //! - `FENCEGATE_PEERS=haproxy,nginx-fence` selects peers. The default is all of them.
 //! - `FENCEGATE_BINARIES=now=target/release/fencegate,before=../before` compares builds of fencegate.
 //!   For the cases of `cost`, a name that ends in `-observing` gets a listener that only observes, and `-observing-rules` such rules.

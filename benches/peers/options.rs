@@ -95,6 +95,9 @@ pub fn is_selected(case: &str) -> bool {
         if case == "h1-put-1k-json" {
             return words().any(|word| word.contains("json") && case.contains(&word));
         }
+        if case.starts_with("redis-p") && is_named {
+            return true;
+        }
         return COST.contains(&case) && (is_named || has_word("cost") || words().count() == 1);
     }
     // This case is long, so it only runs by name.
