@@ -37,7 +37,7 @@
 //!    protocols/                the table of protocols, a line for each
 //! 13 server/admin/             the address for operators
 //!    protocols/http/           a gate for each protocol. These folders never import each other
-//!    protocols/redis/
+//!    protocols/redis/          (in it, `session/machine/` is pure)
 //!    protocols/tcp/
 //!    protocols/sql/postgres/
 //!    protocols/sql/mysql/

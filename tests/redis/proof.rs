@@ -434,3 +434,32 @@ fn a_missing_right_and_a_wrong_password_of_the_gates_user_are_told_at_once() {
     gate.wait_for_log("it refuses the login; check upstream.username and upstream.password_file");
     until(|| trouble() == 1.0);
 }
+
+#[test]
+fn a_report_on_proof_waits_for_the_reply_that_shows_the_clients_login() {
+    let server = Server::start();
+    let gate = patient().start(server.port);
+    let mut client = Client::holder(&gate, 1);
+    assert_eq!(client.ask("SET orders:1 x"), "+OK");
+    assert_eq!(client.ask("RESET"), "+RESET");
+    client.send_all(&["PING", "FENCE REPORT PROOF"]);
+    let replies = client.replies(2);
+    assert_eq!(replies[0], "+PONG");
+    says(&replies[1], &["may%20send%20CLIENT%20KILL"]);
+}
+
+#[test]
+fn a_connection_gets_proof_although_the_gates_own_login_has_failed_at_first() {
+    let server = Server::with(&["user gate off >pw ~* +@all"]);
+    let password = server.folder.path().join("password");
+    std::fs::write(&password, "pw").unwrap();
+    let gate = patient()
+        .upstream("username: gate")
+        .upstream(&format!("password_file: {}", password.display()))
+        .start(server.port);
+    let mut client = Client::holder(&gate, 1);
+    says(&client.ask("SET orders:1 x"), &["upstream unreachable"]);
+    assert_eq!(server.client().ask("ACL SETUSER gate on"), "+OK");
+    assert_eq!(client.ask("SET orders:1 x"), "+OK");
+    says(&client.ask("FENCE REPORT PROOF"), &["may%20send%20CLIENT%20KILL"]);
+}

@@ -215,6 +215,10 @@ fn a_transaction_that_a_stub_may_have_kept_is_discarded_or_in_doubt() {
     let client = &mut Client::of(gate.port);
     assert!(run(client, order).ends_with("-LOADING wait"));
     assert_eq!(client.ask("GET orders:1"), "nil");
-    assert!(run(&mut Client::of(gate.port), &[order; 2].join("; ")).ends_with("END"));
+    let replies = run(&mut Client::of(gate.port), &[order; 2].join("; "));
+    assert!(
+        replies.ends_with("END") && !replies.contains("LOADING"),
+        "{replies}"
+    );
     gate.wait_for_log("may still have its transaction");
 }

@@ -182,6 +182,12 @@ impl Keeper {
         self.ownership.holds()
     }
 
+    /// Whether ownership can lapse.
+    #[inline]
+    pub(crate) fn is_leased(&self) -> bool {
+        self.ownership.is_leased()
+    }
+
     /// Why this instance may not let fenced requests through, for the refusals.
     #[must_use]
     pub fn why_no_owner(&self) -> (Reason, &'static str) {

@@ -151,16 +151,22 @@ impl Requests {
         Some(self.at)
     }
 
-    /// The length and the first two words of the array that [`Requests::read`] would find whole. `None` proves nothing.
-    #[inline]
-    pub(crate) fn glance<'b>(&self, buf: &'b [u8]) -> Option<(usize, [&'b [u8]; 2])> {
+    /// The length of the array that [`Requests::read`] would find whole, what `know` says about its first word, and its second
+    /// word. `None` proves nothing.
+    #[inline(always)] // each command of a pipeline comes here
+    pub(crate) fn glance<'b, T>(
+        &self,
+        buf: &'b [u8],
+        know: impl FnOnce(&'b [u8]) -> Option<T>,
+    ) -> Option<(usize, T, &'b [u8])> {
         let (count, mut rest) = array_head(buf).filter(|_| matches!(self.state, State::Start))?;
         let further = count.checked_sub(2)?;
-        let words = [take_word(&mut rest)?, take_word(&mut rest)?];
+        let known = know(take_word(&mut rest)?)?;
+        let second = take_word(&mut rest)?;
         for _ in 0..further {
             take_word(&mut rest)?;
         }
-        Some((buf.len() - rest.len(), words))
+        Some((buf.len() - rest.len(), known, second))
     }
 
     fn read_line(&mut self, buf: &[u8]) -> Result<Read, ProtocolError> {

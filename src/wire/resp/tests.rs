@@ -10,10 +10,10 @@ fn commands_of(pieces: &[&[u8]]) -> Commands {
     for piece in pieces {
         buf.extend_from_slice(piece);
         loop {
-            let (glanced, read) = (requests.glance(&buf), requests.read(&buf));
-            if let Some((len, words)) = glanced {
+            let (glanced, read) = (requests.glance(&buf, Some), requests.read(&buf));
+            if let Some((len, first, second)) = glanced {
                 assert_eq!(read, Ok(Read::Command(len)));
-                assert!(requests.words(&buf).take(2).eq(words));
+                assert!(requests.words(&buf).take(2).eq([first, second]));
             }
             match read {
                 Ok(Read::More) => break,

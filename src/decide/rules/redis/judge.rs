@@ -132,7 +132,7 @@ impl RedisRules {
     }
 
     /// The first rule that takes a key. Reads go past rules that deny, because these compare nothing.
-    #[inline]
+    #[inline(always)] // each key of a pipeline comes here
     pub(super) fn rule_of_key(
         &self,
         act: &Act<'_>,

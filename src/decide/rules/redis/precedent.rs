@@ -25,7 +25,7 @@ impl RedisRules {
     }
 
     /// The only claim of a command with this one key, if the precedent holds for it.
-    #[inline]
+    #[inline(always)] // so that the claim stays in registers
     pub(crate) fn claim_like<'n>(
         &self,
         Precedent(claim): &Precedent,

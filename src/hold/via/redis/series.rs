@@ -60,8 +60,8 @@ impl Finder {
     #[inline]
     fn next(&mut self, bytes: &[u8]) -> Option<(usize, Note)> {
         let bytes = &bytes[..bytes.len().min(COMMAND_MAX)];
-        let (len, name) = match self.requests.glance(bytes) {
-            Some((len, [name, _])) => (len, name),
+        let (len, name) = match self.requests.glance(bytes, Some) {
+            Some((len, name, _)) => (len, name),
             None if let Ok(Read::Command(len)) = self.requests.read(bytes) => {
                 (len, self.requests.word(bytes, 0)?)
             }

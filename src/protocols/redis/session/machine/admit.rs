@@ -3,7 +3,7 @@
 
 use super::Machine;
 use super::command::{Command, Need, Next, NotSent, Stage, Step};
-use super::context::{Context, Denial};
+use super::context::{Context, Denial, Event};
 use super::input::Extent;
 use super::permit::Permit;
 use super::resource::{Resource, error_reply};
@@ -30,8 +30,13 @@ impl<C: Context> Machine<'_, C> {
         Ok(Next::Go(Stage::Record))
     }
 
-    /// It comes after the flight, so that a client that is refused costs no record. No raise waits for the flight meanwhile.
-    pub(super) fn record(&self, command: &Command<C::Flight>) -> Next {
+    /// The record comes after the flight, so that a client that is refused costs no record. No raise waits for the flight meanwhile.
+    pub(super) fn await_record(&mut self, command: &Command<C::Flight>) -> Next {
+        self.context.report(Event::Admitted {
+            resources: &command.request.resources,
+            number: Some(self.input.number),
+            has_raised: command.has_raised,
+        });
         match command.flight.is_fenced_write() && self.server.record != RecordStage::Done {
             true => Next::Wait(Need::Record, Stage::Send),
             false => Next::Go(Stage::Send),

@@ -11,10 +11,11 @@
 
 use std::time::{Duration, Instant};
 
+use super::blocked::{Blocked, BlockedStage};
 use super::command::{Command, Need, Next, Stage};
 use super::context::{Context, Notice};
 use super::input::Presence;
-use super::pending::{Blocked, BlockedStage, PendingReply, ReplyKind};
+use super::pending::{PendingReply, ReplyKind};
 use super::permit::Permit;
 use super::reader::UNBLOCKED;
 use super::server::{ClientId, Link};
@@ -110,8 +111,7 @@ impl<C: Context> Machine<'_, C> {
     pub(super) fn on_unblocked(&mut self, frame: &Frame) -> Result<(), End> {
         let Some(blocked) = self.pending.first_blocked_mut() else {
             // Later commands may be on their way, and nothing would tell their replies from a second one to this command.
-            self.log(Notice::UnblockedByOther);
-            return Err(End::Lost(Reason::UpstreamFailed));
+            return Err(End::Unblocked);
         };
         if blocked.unblocked_error().is_none() {
             blocked.stage = BlockedStage::Probing {

@@ -6,7 +6,7 @@ use super::command::{Command, Need, Next, NotSent, Purpose, Role, Stage, Step};
 use super::context::Context;
 use super::input::Disposition;
 use super::pending::{NamedBy, Naming, ReplyKind};
-use super::profile::Replies;
+use super::profile::ReplyMode;
 use crate::base::Reason;
 use crate::decide::rules::Policy;
 use crate::protocols::redis::command::{ConnectionCommand, lower};
@@ -108,10 +108,10 @@ impl<C: Context> Machine<'_, C> {
     fn set_replies(&mut self, how: &[u8]) -> Step {
         match &lower(how)[..] {
             b"on" => {
-                self.profile.replies = Replies::On;
+                self.profile.replies = ReplyMode::On;
                 return Ok(self.answered(b"+OK\r\n"));
             }
-            b"off" => self.profile.replies = Replies::Off,
+            b"off" => self.profile.replies = ReplyMode::Off,
             b"skip" => self.profile.skip_next_reply(),
             _ => return Err(SYNTAX_ERROR),
         }

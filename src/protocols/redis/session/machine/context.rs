@@ -117,7 +117,6 @@ pub(crate) enum Notice {
     DelaysReload,
     /// The client reads no replies, and a new holder waits for its write.
     DelaysHolder,
-    UnblockedByOther,
     UnreadableReply(ProtocolError),
     /// The server and the gate disagree on whether a command is a part of a transaction.
     TransactionMismatch,

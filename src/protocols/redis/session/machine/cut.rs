@@ -56,12 +56,6 @@ impl<C: Context> Machine<'_, C> {
         }
     }
 
-    /// Whether nothing is sent, because the next request has to be admitted again.
-    #[inline]
-    pub fn is_paused(&self) -> bool {
-        self.outbox.is_paused
-    }
-
     /// The request for which sending is paused.
     pub fn paused_request(&self) -> Request {
         let next = self.pending.next_unsent();

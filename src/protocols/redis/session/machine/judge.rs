@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Machine;
+use super::blocked::{Blocked, Pop};
 use super::command::{Command, Next, NotSent, Request, Role, Stage, Step};
 use super::context::Context;
-use super::pending::{Blocked, Exposure, ReplyKind};
-use super::pop::Pop;
+use super::pending::{Exposure, ReplyKind};
 use super::resource::objected;
 use super::screen::only_reads;
 use crate::decide::rules::redis;
@@ -100,10 +100,12 @@ impl<C: Context> Machine<'_, C> {
         let pop = is_whole.then(|| Pop::of(name, words, has_token, self.now));
         let blocked = Blocked::new(name, pop.flatten());
         // Its timeout also limits the wait at its fences.
-        let time_left = blocked
+        if let Some(time_left) = blocked
             .pop_without_token()
-            .and_then(|pop| pop.time_left(self.now));
-        command.request.timeout = command.request.timeout.min(time_left.unwrap_or(Duration::MAX));
+            .and_then(|pop| pop.time_left(self.now))
+        {
+            command.request.timeout = command.request.timeout.min(time_left.max(POP_WAIT_MIN));
+        }
         command.reply = ReplyKind::Blocking(Box::new(blocked));
     }
 }
@@ -113,3 +115,6 @@ impl<C: Context> Machine<'_, C> {
 pub(super) fn is_timed(claims: &Claims, write: bool) -> bool {
     write && !claims.is_only_enforced() && !claims.is_exempt()
 }
+
+/// Redis gives a pop an element that is there, however short its timeout is. It looks at timeouts only about this often.
+const POP_WAIT_MIN: Duration = Duration::from_millis(100);

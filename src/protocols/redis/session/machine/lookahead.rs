@@ -52,10 +52,7 @@ struct Presented(HashMap<Box<str>, (Claim, Option<u64>)>);
 impl<C: Context> Machine<'_, C> {
     /// Whether raises may be started ahead. A request that the server has not got yet could be cut by one of them.
     pub fn may_look_ahead(&self, waiting: &Waiting<C::Flight>) -> bool {
-        !waiting.received.behind().is_empty()
-            && self.outbox.is_empty()
-            && !self.is_ending
-            && self.reload.is_none()
+        !waiting.received.behind().is_empty() && self.outbox.is_empty() && !self.is_ending
     }
 
     /// The first commands behind the waiting one for which `would_raise` is true, but at most `limit`.

@@ -1,7 +1,7 @@
 //! The decisions of a Redis session. This module is pure: a shell brings the bytes, the time and the answers, and carries
 //! out the effects (`context.rs`).
 //!
-//! A command passes these stages in order. `command.rs` takes it from one to the next, and lets it wait for the shell.
+//! A command passes these stages in order. `stages.rs` takes it from one to the next, and lets it wait for the shell.
 //!
 //! | stage | decides |
 //! | --- | --- |
@@ -21,6 +21,7 @@
 #![deny(clippy::disallowed_methods, clippy::disallowed_macros)]
 
 mod admit;
+mod blocked;
 mod blocking;
 mod command;
 mod connection;
@@ -35,7 +36,6 @@ mod outbox;
 mod pending;
 mod permit;
 mod pipeline;
-mod pop;
 mod profile;
 mod reader;
 mod refuse;
@@ -44,6 +44,7 @@ mod screen;
 mod send;
 mod server;
 mod settle;
+mod stages;
 mod subscriptions;
 mod tokens;
 mod transaction;
@@ -52,7 +53,7 @@ mod used;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(super) use self::command::{Answer, Need, NotSent, Purpose, Request, Taken, Waiting};
+pub(super) use self::command::{Answer, Need, NotSent, Purpose, Request, Waiting};
 pub(super) use self::context::{Context, Denial, Event, Notice};
 pub(super) use self::input::{Input, OWN_BYTES, Presence, Progress, STREAM_AT};
 pub(super) use self::lookahead::Upcoming;
@@ -60,16 +61,16 @@ use self::outbox::Outbox;
 pub(super) use self::pending::ReplyKind;
 use self::pending::{Exposure, PendingReplies};
 pub(super) use self::permit::Permit;
-use self::pipeline::Precedents;
 pub(super) use self::profile::Profile;
 use self::reader::ReplyReader;
 pub(super) use self::resource::{Resource, asks, error_reply};
 pub(super) use self::server::{Auth, ClientId, Link, RecordStage, Server};
+pub(super) use self::stages::Taken;
 use self::used::Used;
 #[cfg(test)]
 use super::tests::Mistake;
 use crate::base::Reason;
-use crate::decide::rules::redis::{Act, Identity, Notes, RedisRules};
+use crate::decide::rules::redis::{Act, Identity, Notes, Precedent, RedisRules};
 use crate::decide::rules::{Renaming, Rules, Sender, changes_locks};
 use crate::protocols::redis::classify::Kind;
 
@@ -90,13 +91,14 @@ pub(crate) struct Machine<'a, C: Context> {
 
     // The server's side.
     pub server: Server,
-    outbox: Outbox,
+    pub outbox: Outbox,
     pub pending: PendingReplies<C::Flight>,
     reader: ReplyReader,
 
     /// The buffer for the claims of the command that is being decided.
     notes: Notes,
-    precedents: Precedents,
+    /// For a key that is read, and for one that is written: see `pipeline.rs`.
+    precedents: [Option<Precedent>; 2],
     /// The number of the first command behind those whose raises were started ahead.
     ahead_until: u64,
     /// No more commands are taken. The connection ends once the client has got all its replies.
@@ -157,6 +159,8 @@ pub(crate) enum End {
     Gone,
     /// Some replies can't be given any more.
     Lost(Reason),
+    /// Another client has unblocked a command that may still run. The client gets that error, and no further reply.
+    Unblocked,
 }
 
 /// Why a transaction, a blocking command or a large one doesn't go on under the rules that it began with.
@@ -197,7 +201,7 @@ impl<'a, C: Context> Machine<'a, C> {
             pending: PendingReplies::default(),
             reader: saved.reader,
             notes: Notes::default(),
-            precedents: Precedents::default(),
+            precedents: [None, None],
             ahead_until: 0,
             is_ending: false,
             outage: None,
@@ -280,7 +284,7 @@ impl<'a, C: Context> Machine<'a, C> {
         if !std::mem::replace(&mut self.is_ending, true) {
             self.log(Notice::Outdated);
         }
-        match self.pending.is_empty() || self.pending.has_committed_write() {
+        match !self.pending.awaits_server() || self.pending.has_committed_write() {
             true => Ok(()),
             false => Err(End::Lost(Reason::Draining)),
         }

@@ -9,7 +9,7 @@ use std::time::Instant;
 use crate::base::Buf;
 
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     pub bytes: Buf,
     /// The requests behind `bytes`, which may not be sent yet. `transaction.rs` decides when they go.
     held: Option<Held>,
@@ -107,6 +107,12 @@ impl Outbox {
         self.bytes.is_empty()
     }
 
+    /// Whether bytes may be sent now.
+    #[inline]
+    pub fn is_ready(&self) -> bool {
+        !self.bytes.is_empty() && !self.is_paused
+    }
+
     /// The place behind the last request.
     #[inline]
     pub fn end(&self) -> u64 {
@@ -129,6 +135,12 @@ impl Outbox {
     #[inline]
     pub fn sent(&self) -> u64 {
         self.sent
+    }
+
+    /// The connection is new, and the shell has sent so many bytes of its own on it.
+    pub fn begin_at(&mut self, sent: u64) {
+        debug_assert_eq!(self.end(), 0, "no request is queued without a connection");
+        self.sent = sent;
     }
 
     #[inline]

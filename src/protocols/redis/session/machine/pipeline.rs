@@ -1,8 +1,8 @@
 //! The fast loop for *usual* commands: whole data commands whose keys the table tells, and that have to wait in no stage.
 //! They stay in the input's buffer, and go to the outbox together.
 //!
-//! The loop never refuses a command. It stops at the first one that is not usual, and leaves that one to `command.rs`. It
-//! shares the rules, the admission and the reports with the stages.
+//! The loop never refuses a command. It stops at the first one that is not usual, and leaves that one to the stages. It
+//! shares the rules, the admission and the reports with them.
 
 use std::iter::once;
 use std::ops::Range;
@@ -13,26 +13,22 @@ use super::input::Words;
 use super::judge::is_timed;
 use super::pending::{PendingReplies, ReplyKind};
 use super::permit::Permit;
-use super::profile::{Profile, Replies};
+use super::profile::{Profile, ReplyMode};
 use super::resource::Resource;
 use super::send::unusual_fencing;
 use super::server::{Link, Mode, RecordStage};
 use super::used::Used;
 use super::{Config, Machine};
-use crate::decide::rules::redis::{Act, Key, Notes, Precedent, Table, Usual};
+use crate::decide::rules::redis::{Act, Key, Notes, Precedent, Table};
 use crate::decide::rules::verdict::{Claims, Merged, Verdict};
 use crate::protocols::redis::classify::Kind;
 use crate::protocols::redis::command::{ConnectionCommand, may_block};
 use crate::protocols::redis::keys::Keys;
 use crate::wire::resp::Read;
 
-/// For a key that is read, and for one that is written.
-#[derive(Default)]
-pub(super) struct Precedents([Option<Precedent>; 2]);
-
 /// The usual commands that have come together. The caller of each method has to put the request of an admitted command
-/// at `place` into the outbox. With `IS_LONG`, the pipeline is long enough for runs.
-struct Batch<'b, C: Context, const IS_LONG: bool> {
+/// at `place` into the outbox.
+struct Batch<'b, C: Context> {
     context: &'b mut C,
     config: &'b Config<'b>,
     profile: &'b Profile,
@@ -59,34 +55,26 @@ enum Shared {
     Write,
 }
 
-impl Precedents {
-    pub fn clear(&mut self) {
-        self.0 = [None, None];
-    }
-}
-
 impl<C: Context> Machine<'_, C> {
-    /// Queues the next usual commands. False: there was none, and nothing has changed. [`Machine::may_take`] must be true.
+    /// Whether the connection is in a state that no stage has to look at.
     #[inline]
-    pub fn take_usual_commands(&mut self) -> bool {
-        let is_usual = self.server.link == Link::Open
+    fn is_usual(&self) -> bool {
+        self.server.link == Link::Open
             && self.server.is_ready_for(Purpose::Other, self.profile.is_holder)
             && !matches!(self.server.mode, Mode::Monitor | Mode::Replica)
             && !(self.profile.is_stranger() || self.profile.is_reader())
             && self.profile.transaction.is_none()
-            && self.profile.replies == Replies::On
-            && self.input.number >= self.ahead_until;
-        let took = is_usual && !self.pending.takes_runs() && self.take_batch::<false>();
-        is_usual && self.pending.takes_runs() && self.take_batch::<true>() || took
+            && self.profile.replies == ReplyMode::On
+            && self.input.number >= self.ahead_until
     }
 
-    /// There are two copies of this, so that a short pipeline pays nothing for the runs.
+    /// Queues the next usual commands. False: there was none, and nothing has changed. [`Machine::may_take`] must be true.
     #[inline(never)]
-    fn take_batch<const IS_LONG: bool>(&mut self) -> bool {
-        let Some(table) = self.server.table.as_deref() else {
+    pub fn take_usual_commands(&mut self) -> bool {
+        let Some(table) = self.server.table.as_deref().filter(|_| self.is_usual()) else {
             return false;
         };
-        let mut batch = Batch::<C, IS_LONG> {
+        let mut batch = Batch {
             write_limit: match self.server.record {
                 RecordStage::Done => self.write_limit(),
                 _ => 0,
@@ -106,20 +94,19 @@ impl<C: Context> Machine<'_, C> {
         let room = self.outbox.room().min(bytes.len());
         // A pipeline mostly repeats one command.
         let mut found = (&b""[..], None);
-        let mut find = |name| {
+        let mut with_one_key = |name| {
             if found.0 != name {
-                found = (name, table.find(name, None));
+                let entry = table.find(name, None);
+                let usual = entry.and_then(|entry| entry.usual.filter(|usual| usual.key == 1));
+                found = (name, entry.zip(usual));
             }
             found.1
         };
         let mut at = 0;
-        while at < room && batch.has_room() {
+        while at < room && !batch.pending.is_full() {
             let rest = &bytes[at..];
             let place = |len: usize| begins + at as u64..begins + (at + len) as u64;
-            let taken = if let Some((len, [first, second])) = parser.glance(rest)
-                && let Some(entry) = find(first)
-                && let Some(usual @ Usual { key: 1, .. }) = entry.usual
-            {
+            let len = if let Some((len, (entry, usual), second)) = parser.glance(rest, &mut with_one_key) {
                 let key = Key {
                     name: second,
                     write: usual.write && usual.changes,
@@ -127,20 +114,19 @@ impl<C: Context> Machine<'_, C> {
                 let act = self
                     .config
                     .act(&entry.name, Kind::with_keys(usual.write), &self.profile.identity);
-                let precedent = &mut self.precedents.0[usize::from(usual.write)];
-                (
-                    len,
-                    batch.take_one_key(&act, key, precedent, &mut self.notes, place(len)),
-                )
+                let precedent = &mut self.precedents[usize::from(usual.write)];
+                let taken = batch.take_one_key(&act, key, precedent, &mut self.notes, place(len));
+                taken.map(|()| len)
             } else if let Ok(Read::Command(len)) = parser.read(rest)
                 && !parser.is_line()
             {
                 let words = parser.words(rest).collect();
-                (len, batch.take_words(table, &words, &mut self.notes, place(len)))
+                let taken = batch.take_words(table, &words, &mut self.notes, place(len));
+                taken.map(|()| len)
             } else {
-                break;
+                None
             };
-            let (len, Some(())) = taken else { break };
+            let Some(len) = len else { break };
             at += len;
         }
         batch.count();
@@ -151,16 +137,7 @@ impl<C: Context> Machine<'_, C> {
     }
 }
 
-impl<C: Context, const IS_LONG: bool> Batch<'_, C, IS_LONG> {
-    /// [`Machine::may_take`] has seen that there is room for a short pipeline.
-    #[inline(always)]
-    fn has_room(&self) -> bool {
-        match IS_LONG {
-            true => !self.pending.is_full(),
-            false => !self.pending.takes_runs(),
-        }
-    }
-
+impl<C: Context> Batch<'_, C> {
     /// Takes a command with one key. If the precedent holds for it, the rules only have to find its resource.
     #[inline(always)]
     fn take_one_key(
@@ -256,7 +233,7 @@ impl<C: Context, const IS_LONG: bool> Batch<'_, C, IS_LONG> {
     #[inline]
     fn add_free(&mut self, is_timed: bool, place: Range<u64>) {
         let shared = Shared::Free { is_timed };
-        if self.may_share(shared) {
+        if self.shared == Some(shared) {
             return self.pending.extend_last(len_of(&place));
         }
         self.pending.push(ReplyKind::Plain, place).is_timed = is_timed;
@@ -274,7 +251,7 @@ impl<C: Context, const IS_LONG: bool> Batch<'_, C, IS_LONG> {
         }
         let shared = if write { Shared::Write } else { Shared::Read };
         let counted = (claim.rule, claim.token.is_some());
-        if self.may_share(shared) && (is_alike || !write) {
+        if self.shared == Some(shared) && (!write || is_alike && self.pending.takes_runs_of_writes()) {
             // A write is compared when its run is sent.
             (write
                 || self
@@ -292,11 +269,6 @@ impl<C: Context, const IS_LONG: bool> Batch<'_, C, IS_LONG> {
         }
         self.uncounted += 1;
         Some(())
-    }
-
-    #[inline(always)]
-    fn may_share(&self, flight: Shared) -> bool {
-        IS_LONG && self.shared == Some(flight)
     }
 
     /// Gives a command with one claim a flight of its own.

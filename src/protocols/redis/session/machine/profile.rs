@@ -20,7 +20,7 @@ pub(crate) struct Profile {
     /// It has sent `FENCE REPORT OUTAGES`.
     pub(super) wants_outages: bool,
     pub transaction: Option<Transaction>,
-    pub(super) replies: Replies,
+    pub(super) replies: ReplyMode,
 }
 
 /// The client's login at the gate.
@@ -35,7 +35,7 @@ pub(super) enum Login {
 
 /// `CLIENT REPLY`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) enum Replies {
+pub(super) enum ReplyMode {
     #[default]
     On,
     SkipNext,
@@ -125,8 +125,8 @@ impl Profile {
 
     /// `CLIENT REPLY SKIP`.
     pub fn skip_next_reply(&mut self) {
-        if self.replies == Replies::On {
-            self.replies = Replies::SkipNext;
+        if self.replies == ReplyMode::On {
+            self.replies = ReplyMode::SkipNext;
         }
     }
 
@@ -134,12 +134,12 @@ impl Profile {
     /// always gets confirmations of subscriptions, and `RESET` turns replies on before its own reply.
     pub fn mutes(&mut self, kind: &ReplyKind) -> bool {
         match self.replies {
-            Replies::On => false,
-            Replies::SkipNext => {
-                self.replies = Replies::On;
+            ReplyMode::On => false,
+            ReplyMode::SkipNext => {
+                self.replies = ReplyMode::On;
                 !kind.is_subscription()
             }
-            Replies::Off => !kind.is_subscription() && !matches!(kind, ReplyKind::Reset),
+            ReplyMode::Off => !kind.is_subscription() && !matches!(kind, ReplyKind::Reset),
         }
     }
 
@@ -234,12 +234,12 @@ mod tests {
         profile.skip_next_reply();
         assert!(profile.mutes(&ReplyKind::Plain));
         assert!(!profile.mutes(&ReplyKind::Plain));
-        profile.replies = Replies::Off;
+        profile.replies = ReplyMode::Off;
         // SKIP does nothing while all replies are off. It must not drop the first reply after they are turned
         // on again.
         profile.skip_next_reply();
         assert!(profile.mutes(&ReplyKind::Plain));
-        profile.replies = Replies::On;
+        profile.replies = ReplyMode::On;
         assert!(!profile.mutes(&ReplyKind::Plain));
     }
 
@@ -250,10 +250,10 @@ mod tests {
             transaction: Some(Transaction::default()),
             ..Profile::default()
         };
-        profile.replies = Replies::Off;
+        profile.replies = ReplyMode::Off;
         assert!(!profile.mutes(&ReplyKind::Reset), "its own reply comes");
         profile.reset();
-        assert!(profile.transaction.is_none() && profile.replies == Replies::On);
+        assert!(profile.transaction.is_none() && profile.replies == ReplyMode::On);
         assert!(profile.is_holder, "the connection to the server is the same");
     }
 }

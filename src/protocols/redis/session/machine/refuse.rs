@@ -8,6 +8,7 @@ use super::command::{Command, Next, NotSent, Role};
 use super::context::{Context, Event};
 use super::input::{Disposition, Extent};
 use super::pending::ReplyKind;
+use super::permit::Permit;
 use super::server::Auth;
 use super::{End, Machine, Stop};
 use crate::base::Reason;
@@ -22,10 +23,12 @@ impl<C: Context> Machine<'_, C> {
     #[cold]
     pub(super) fn reject(
         &mut self,
-        command: &Command<C::Flight>,
+        command: &mut Command<C::Flight>,
         words: &[&[u8]],
         not_sent: NotSent,
     ) -> Result<Next, End> {
+        // A pop that tries again must not keep its flight during the pause.
+        command.flight = Permit::unfenced();
         Ok(match not_sent {
             NotSent::End(end) => return Err(end),
             not_sent if matches!(command.role, Role::Exec { .. }) => self.refuse_exec(not_sent),
@@ -42,7 +45,7 @@ impl<C: Context> Machine<'_, C> {
                 write_error(&mut answer, &text);
                 self.answered(answer)
             }
-            NotSent::AwaitsReplies => self.await_replies(),
+            NotSent::AwaitsReplies => self.postpone(),
             NotSent::NeedsMore => self.await_rest(command.extent),
         })
     }
@@ -76,7 +79,7 @@ impl<C: Context> Machine<'_, C> {
     }
 
     /// Any reply tells whether the client is authenticated, so a `PING` is sent only if none is to come.
-    fn await_replies(&mut self) -> Next {
+    fn postpone(&mut self) -> Next {
         if !self.pending.awaits_server() {
             self.send_own(ReplyKind::AuthProbe, &[b"PING"]);
         }
@@ -86,7 +89,7 @@ impl<C: Context> Machine<'_, C> {
     /// A large command can't be decided with the part that has come.
     fn await_rest(&mut self, extent: Extent) -> Next {
         let (detail, disposition) = match (self.server.auth, extent) {
-            (Auth::Unknown, _) => return self.await_replies(),
+            (Auth::Unknown, _) => return self.postpone(),
             (Auth::Accepted, Extent::Part { may_grow: true, .. }) => {
                 return Next::Done(Disposition::NeedsMore);
             }

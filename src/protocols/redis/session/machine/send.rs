@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::time::Instant;
 
 use super::command::{Command, Next, Role, Step};
-use super::context::{Context, Event};
+use super::context::Context;
 use super::input::{Disposition, Progress, Received};
 use super::pending::{NamedBy, PendingReply, ReplyKind, STILL_COMING};
 use super::permit::Permit;
@@ -28,13 +28,6 @@ impl<C: Context> Machine<'_, C> {
         words: &[&[u8]],
         received: &Received,
     ) -> Step {
-        if !command.request.resources.is_empty() && !self.is_queueing(command) {
-            self.context.report(Event::Admitted {
-                resources: &command.request.resources,
-                number: Some(self.input.number),
-                has_raised: command.has_raised,
-            });
-        }
         match command.role {
             Role::Data { .. } => self.announce(command, words),
             // The gate could not end a command that blocks because `MULTI` is refused.
@@ -70,11 +63,6 @@ impl<C: Context> Machine<'_, C> {
             }
         }
         Ok(Next::Done(Disposition::Sent))
-    }
-
-    /// Whether the server only queues this command, so that it is admitted with `EXEC`.
-    fn is_queueing(&self, command: &Command<C::Flight>) -> bool {
-        self.profile.transaction.is_some() && matches!(command.role, Role::Data { .. })
     }
 
     /// Does all that has to come before a data command that passes.
@@ -210,15 +198,15 @@ impl<C: Context> Machine<'_, C> {
 
     // ---- the socket
 
-    /// Whether bytes wait for the server's socket, and may go now.
+    /// The requests that were not sent whole, and their bytes. The socket has taken `total` bytes so far.
+    /// [`Machine::on_sent`] has to follow.
     #[inline]
-    pub fn wants_to_write(&self) -> bool {
-        !self.outbox.is_empty() && !self.outbox.is_paused
-    }
-
-    /// The requests that were not sent whole, and their bytes. [`Machine::on_sent`] has to follow.
-    #[inline]
-    pub fn unsent(&mut self) -> (impl Iterator<Item = (&mut C::Flight, Range<u64>)>, &mut Buf) {
+    pub fn unsent(&mut self, total: u64) -> (impl Iterator<Item = (&mut C::Flight, Range<u64>)>, &mut Buf) {
+        assert_eq!(
+            total,
+            self.outbox.sent(),
+            "otherwise a flight would commit for another request's bytes"
+        );
         (self.pending.unsent(), &mut self.outbox.bytes)
     }
 
@@ -244,27 +232,6 @@ impl<C: Context> Machine<'_, C> {
                 self.is_ending = true;
             }
         }
-    }
-
-    /// Whether the server has not got all requests yet.
-    pub fn has_unsent(&self) -> bool {
-        !self.outbox.is_empty()
-    }
-
-    /// Whether no further byte of a large command fits into the outbox.
-    pub fn is_outbox_full(&self) -> bool {
-        self.outbox.room() == 0
-    }
-
-    /// Whether the server's connection has no part of a command, and no reply is to come on it.
-    pub fn is_server_at_rest(&self) -> bool {
-        self.pending.is_empty() && !self.outbox.has_ended()
-    }
-
-    /// Frees the memory that a large command has needed.
-    pub fn shrink(&mut self) {
-        self.input.shrink();
-        self.outbox.bytes.shrink();
     }
 }
 

@@ -49,22 +49,18 @@ impl<C: Context> Machine<'_, C> {
 
     /// Gives the client the gate's own answers, if it is their turn. A reply of the server that has begun is
     /// finished first.
-    #[inline]
+    #[inline(always)]
     pub fn give_own_answers(&mut self, give: &mut impl FnMut(Piece<'_>)) -> bool {
-        let mut moved = false;
-        while self.pending.begins_with_own()
-            && self.reader.is_between_replies()
-            && let Some((answer, is_wanted)) = self.pending.next_own()
-        {
+        let is_due = self.pending.begins_with_own() && self.reader.is_between_replies();
+        while is_due && let Some((answer, is_wanted)) = self.pending.next_own() {
             if answer == QUEUED {
                 self.reader.own_elements.note_fence();
             }
             if is_wanted {
                 give(Piece::Plain(&answer));
             }
-            moved = true;
         }
-        moved
+        is_due
     }
 
     /// Whether the next bytes of the server begin a reply to a command, or a message.
@@ -79,9 +75,9 @@ impl<C: Context> Machine<'_, C> {
         if !self.expects_plain_replies() {
             return false;
         }
-        let (context, server, now) = (&mut self.context, &self.server, self.now);
-        let has_proof = server.is_provable && self.config.has_proof;
-        let time = |sent, writes| report_time(context, server, has_proof, writes, sent, now);
+        let has_proof = self.has_proof();
+        let time =
+            |sent, writes| report_time(&mut self.context, &self.server, has_proof, writes, sent, self.now);
         let (len, is_fine) = self
             .pending
             .settle_short(inbox.filled(), self.outbox.sent(), time);
@@ -273,11 +269,15 @@ impl<C: Context> Machine<'_, C> {
 
     // ---- the server's time
 
+    fn has_proof(&self) -> bool {
+        self.server.is_provable && self.config.has_proof
+    }
+
     fn time(&mut self, reply: &PendingReply<C::Flight>) {
         let Some(sent) = reply.sent else { return };
         let is_write = reply.is_fenced_write() && !reply.in_transaction;
         // A command that blocks is not slow.
-        let has_proof = self.server.is_provable && self.config.has_proof || reply.kind.is_blocking();
+        let has_proof = self.has_proof() || reply.kind.is_blocking();
         if is_write || reply.is_timed {
             report_time(
                 &mut self.context,
@@ -301,7 +301,7 @@ impl<C: Context> Machine<'_, C> {
     pub fn reply_deadline(&self, takes_replies: bool) -> Option<Instant> {
         let first = self.pending.first()?;
         let since = match (first.sent, &first.kind) {
-            (None, _) if self.wants_to_write() => self.outbox.stalled_since?,
+            (None, _) if self.outbox.is_ready() => self.outbox.stalled_since?,
             // The rest of the command has to come from the client first.
             (None, _) => return None,
             (Some(_), ReplyKind::Blocking(blocked)) => blocked.unblocking_since()?,
@@ -318,7 +318,7 @@ impl<C: Context> Machine<'_, C> {
         let first = self.pending.first();
         let write = first.filter(|first| first.is_fenced_write() && !first.kind.is_blocking());
         if let Some(sent) = write.and_then(|write| write.sent)
-            && !(self.server.is_provable && self.config.has_proof)
+            && !self.has_proof()
         {
             let took = time_of_server(&self.server, sent, now);
             self.context.report(Event::TimeWithoutProof { writes: 1, took });

@@ -9,7 +9,7 @@ use super::Machine;
 use super::command::{NotSent, Step};
 use super::context::Context;
 use super::pending::{NamedBy, Naming, QUEUED, ReplyKind};
-use super::profile::{Login, Replies, Transaction};
+use super::profile::{Login, ReplyMode, Transaction};
 use crate::base::{Labels, Reason};
 use crate::decide::rules::redis::{Carrier, Change, Misplaced, NoToken, Place, RedisRules, Unread};
 use crate::decide::rules::{BY_LOCK, Scope};
@@ -69,7 +69,7 @@ impl<C: Context> Machine<'_, C> {
         })?;
         let presented = rules.present(&mut self.profile.identity, &change, place);
         presented.map_err(|misplaced| {
-            if misplaced == Misplaced::NoTransaction && self.profile.replies != Replies::On {
+            if misplaced == Misplaced::NoTransaction && self.profile.replies != ReplyMode::On {
                 // The client doesn't get the error.
                 self.profile.identity.fail(Carrier::Fence);
             }
@@ -157,8 +157,8 @@ impl<C: Context> Machine<'_, C> {
     fn refuse_token(&mut self, carrier: Carrier, text: &[u8], unread: Unread) -> ErrorReply {
         // A client that has turned replies off doesn't get the error.
         match self.profile.replies {
-            Replies::On => self.profile.identity.clear(),
-            Replies::SkipNext | Replies::Off => self.profile.identity.fail(carrier),
+            ReplyMode::On => self.profile.identity.clear(),
+            ReplyMode::SkipNext | ReplyMode::Off => self.profile.identity.fail(carrier),
         }
         let detail = why_unread(text, unread) + "; the connection now has no token";
         ErrorReply::new(Reason::MalformedToken, detail)

@@ -100,7 +100,7 @@ impl<'a> Shell<'a> {
             outcome = self.drive(WakeOn::Hangup, admission).await?;
         }
         if let Some(Ok(admitted)) = &mut outcome {
-            self.machine.context.adopt(&mut admitted.flight);
+            admitted.flight.set_settle_after(env.settle_after());
         }
         Ok(outcome.map(|outcome| outcome.map_err(|refusal| error_reply(refusal, resources))))
     }
@@ -111,7 +111,9 @@ impl<'a> Shell<'a> {
         // The last look may only have joined the resources, or the gate has left them since.
         let is_not_begun =
             || keeper.would_raise(asks) && !asks.iter().any(|ask| keeper.fences.is_joining(ask.name));
-        (self.machine.context.ahead.is_empty() || is_not_begun()) && !keeper.store_is_failing()
+        (self.machine.context.ahead.is_empty() || is_not_begun())
+            && !keeper.store_is_failing()
+            && !self.env.serving.is_replaced()
     }
 
     /// Starts the raises of the commands behind the waiting one.
@@ -136,7 +138,7 @@ impl<'a> Shell<'a> {
     /// The client comes to a fence. Its login may see old sessions that the gate has not seen.
     fn demand_check(&mut self) {
         let registry = self.env.keeper.cases();
-        if std::mem::replace(&mut self.backend.demanded_at, registry.count()) != registry.count() {
+        if std::mem::replace(&mut self.server.demanded_at, registry.count()) != registry.count() {
             registry.demand(&self.env.gate.listener.upstream.to_string());
         }
     }

@@ -38,14 +38,11 @@ impl<'a> GateContext<'a> {
         }
     }
 
-    /// Makes a new flight one of this session.
-    #[inline(always)]
-    pub fn adopt(&mut self, flight: &mut Flight<'a>) {
-        flight.set_settle_after(self.env.gate.listener.upstream.settle_after);
-        if self.ownership.is_none()
-            && let Some(waiter) = flight.lapse_waiter()
-        {
-            self.ownership = Some(waiter);
+    /// These flights are about to be sent.
+    #[inline]
+    pub fn watch_ownership<'f>(&mut self, mut flights: impl Iterator<Item = &'f Flight<'f>>) {
+        if self.ownership.is_none() && self.env.keeper.is_leased() {
+            self.ownership = flights.find_map(Flight::lapse_waiter);
         }
     }
 
@@ -63,9 +60,8 @@ impl<'a> Context for GateContext<'a> {
 
     fn admit(&mut self, resources: &[Resource], write: bool) -> Option<Flight<'a>> {
         let access = |index: usize| resources[index].access();
-        let mut flight = admission::at_once(self.env.keeper, &asks(resources), write, access)?;
-        self.adopt(&mut flight);
-        Some(flight)
+        let flight = admission::at_once(self.env.keeper, &asks(resources), write, access)?;
+        Some(flight.settles_after(self.env.settle_after()))
     }
 
     #[inline(always)]
@@ -76,9 +72,8 @@ impl<'a> Context for GateContext<'a> {
         write: bool,
         before: Option<&Flight<'a>>,
     ) -> bool {
-        let is_open = admission::at_once_into(flight, self.env.keeper, claim, write, before);
-        self.adopt(flight);
-        is_open
+        flight.set_settle_after(self.env.settle_after());
+        admission::at_once_into(flight, self.env.keeper, claim, write, before)
     }
 
     fn look(&self, resources: &[Resource]) -> Option<Refused> {

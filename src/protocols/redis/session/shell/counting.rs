@@ -120,9 +120,6 @@ impl<'a> Env<'a> {
             Notice::Outdated => self.log_close(OUTDATED),
             Notice::DelaysReload => self.log_close("it reads no replies, and a reload waits for its write"),
             Notice::DelaysHolder => CutReason::DelaysHolder.log(listener, client),
-            Notice::UnblockedByOther => {
-                self.log_close("another client has unblocked its command, which may still run")
-            }
             Notice::UnreadableReply(error) => paced!(warn, %error, "the store's reply can't be read"),
             Notice::TransactionMismatch => paced!(
                 warn,

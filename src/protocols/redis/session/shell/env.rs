@@ -1,7 +1,7 @@
 //! What doesn't change during a session: its gate, its keeper, and who the client is.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::base::Idle;
 use crate::decide::rules::redis::RedisRules;
@@ -42,6 +42,11 @@ impl<'a> Env<'a> {
     #[inline]
     pub fn disconnects_in_outages(&self) -> bool {
         self.gate.listener.behaviour.disconnects_in_outages
+    }
+
+    #[inline]
+    pub fn settle_after(&self) -> Duration {
+        self.gate.listener.upstream.settle_after
     }
 
     pub fn config(&self) -> Config<'a> {

@@ -10,16 +10,17 @@ use crate::marks::keeper::Flight;
 use crate::protocols::redis::session::machine::{Answer, End, Need, NotSent, Purpose, Taken, Waiting};
 
 impl<'a> Shell<'a> {
-    /// Meets the needs of a command, until it has no more.
-    pub(super) async fn attend(&mut self, mut waiting: Box<Waiting<Flight<'a>>>) -> Result<(), End> {
+    /// Meets the needs of a command, until it has no more. False if it stays in the input.
+    pub(super) async fn attend(&mut self, mut waiting: Box<Waiting<Flight<'a>>>) -> Result<bool, End> {
         loop {
             let answer = self.meet(&waiting).await;
             let is_multi = answer.is_ok() && waiting.need == Need::Server(Purpose::Multi);
             self.show_record();
             match self.machine.resume(*waiting, answer, Instant::now())? {
                 Taken::Waiting(next) => waiting = next,
-                Taken::Something | Taken::Nothing if is_multi => return self.catch_up().await,
-                Taken::Something | Taken::Nothing => return Ok(()),
+                Taken::Something if is_multi => return self.catch_up().await.map(|()| true),
+                Taken::Something => return Ok(true),
+                Taken::Nothing => return Ok(false),
             }
         }
     }
@@ -28,7 +29,9 @@ impl<'a> Shell<'a> {
         match waiting.need {
             Need::Server(purpose) => self.reach(purpose).await?,
             Need::Table => {
-                self.reach(Purpose::Other).await?;
+                if self.server.conn.is_none() {
+                    self.reach(Purpose::Other).await?;
+                }
                 self.table().await?;
             }
             Need::Keys => {
@@ -45,7 +48,7 @@ impl<'a> Shell<'a> {
             Need::Record => self.write_record(waiting.request()).await?,
             Need::Report => {
                 return self
-                    .report(&waiting.received.words()[2..])
+                    .answer_report(&waiting.received.words()[2..])
                     .await
                     .map(Answer::Report);
             }

@@ -118,7 +118,7 @@ impl Shell<'_> {
         let Some((run_id, id)) = found else {
             return Ok(Learned::Never(why_not));
         };
-        self.backend.run = Some(run_id.as_str().into());
+        self.server.run = Some(run_id.as_str().into());
         let mut parts = match self.own_survey(surveyed).await? {
             Some(Surveyed::Replies { control, .. }) if control == Some((run_id.clone(), id)) => {
                 return Ok(Learned::Never(SHARED));
@@ -138,12 +138,12 @@ impl Shell<'_> {
             self.warn_once("the end of a session is no proof here", why);
         }
         self.machine.server.is_provable = gap.is_none();
-        let identity = SessionId::new(self.backend.conn.as_ref(), run_id, id, gap.is_none());
+        let identity = SessionId::new(self.server.conn.as_ref(), run_id, id, gap.is_none());
         Ok(Learned::Identity(Box::new(identity)))
     }
 
     fn warn_if_old(&self, info: &Value) {
-        if let Some((conn, info)) = self.backend.conn.as_ref().zip(info.as_str()) {
+        if let Some((conn, info)) = self.server.conn.as_ref().zip(info.as_str()) {
             warn_if_peer_is_old(ServerVersion::of_redis(info_fields(info)), conn.stream());
         }
     }
@@ -180,7 +180,7 @@ impl Shell<'_> {
             return Ok(run.zip(id));
         };
         let socket = self
-            .backend
+            .server
             .conn
             .as_ref()
             .and_then(|conn| conn.stream().tcp_socket());

@@ -87,9 +87,10 @@ impl Shell<'_> {
             && begun.is_none()
             && recorded.is_none()
         {
-            let settle_after = self.env.gate.listener.upstream.settle_after;
             self.record.begun = Some(Box::new(
-                self.env.keeper.begin_record(self.session(), settle_after),
+                self.env
+                    .keeper
+                    .begin_record(self.session(), self.env.settle_after()),
             ));
         }
     }
@@ -112,11 +113,10 @@ impl Shell<'_> {
             .as_ref()
             .is_none_or(|known| known.0 != session)
         {
-            let settle_after = self.env.gate.listener.upstream.settle_after;
-            let recording = self
-                .env
-                .keeper
-                .record(session.clone(), settle_after, self.record.begun.take());
+            let recording =
+                self.env
+                    .keeper
+                    .record(session.clone(), self.env.settle_after(), self.record.begun.take());
             let recorded = match self
                 .meanwhile(tokio::time::timeout(request.timeout, recording))
                 .await?

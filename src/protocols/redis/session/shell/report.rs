@@ -18,7 +18,7 @@ use crate::wire::report::PROOF;
 
 impl Shell<'_> {
     /// `arguments` are the words behind `FENCE REPORT`.
-    pub(super) async fn report(&mut self, arguments: &[&[u8]]) -> Result<Vec<u8>, NotSent> {
+    pub(super) async fn answer_report(&mut self, arguments: &[&[u8]]) -> Result<Vec<u8>, NotSent> {
         let report = match arguments {
             [b"WRITE", command, key] => {
                 let mut report = self.report_on(&String::from_utf8_lossy(command), key);

@@ -22,7 +22,7 @@ use crate::protocols::redis::session::machine::{Auth, ClientId, End, Link, NotSe
 
 /// The connection to the server that belongs to one client.
 #[derive(Default)]
-pub(super) struct Backend {
+pub(super) struct ServerConn {
     pub conn: Option<Conn>,
     /// The server's `run_id`, once this connection has told it.
     pub run: Option<Arc<str>>,
@@ -31,7 +31,7 @@ pub(super) struct Backend {
     pub demanded_at: u64,
 }
 
-impl Backend {
+impl ServerConn {
     /// Whether the socket is ready for one of the two. If not, this task is woken once that changes.
     #[inline]
     pub fn is_ready(&self, writes: bool, reads: bool, cx: &mut Context<'_>) -> bool {
@@ -51,7 +51,7 @@ impl Backend {
 impl Shell<'_> {
     /// Opens the connection, unless it is open. If such a command calls for it, this also asks who the connection is.
     pub(super) async fn reach(&mut self, purpose: Purpose) -> Result<(), NotSent> {
-        let is_new = self.backend.conn.is_none();
+        let is_new = self.server.conn.is_none();
         if is_new {
             self.connect(purpose == Purpose::Login).await?;
         }
@@ -87,8 +87,9 @@ impl Shell<'_> {
         let mut conn = self.open_or_spare(logs_in).await?;
         self.log_in(&mut conn).await?;
         let is_spare = self.env.core().spare.counts(&conn);
-        self.backend.spare = is_spare.then(|| Spare::from_now(false));
-        self.backend.conn = Some(conn);
+        self.server.spare = is_spare.then(|| Spare::from_now(false));
+        self.machine.outbox.begin_at(conn.sent());
+        self.server.conn = Some(conn);
         self.machine.server.link = if is_spare { Link::Spare } else { Link::Open };
         Ok(())
     }
@@ -122,9 +123,9 @@ impl Shell<'_> {
     }
 
     pub(super) fn control_and_survey(&self) -> (Control, Arc<Survey>) {
-        let conn = self.backend.conn.as_ref();
+        let conn = self.server.conn.as_ref();
         let (control, survey) = self.env.core().controls.beside(self.env.gate, conn);
-        (control.for_run(self.backend.run.clone()), survey)
+        (control.for_run(self.server.run.clone()), survey)
     }
 
     /// Reads the table early, so that the first write does not have to wait for it. If this fails, each command that

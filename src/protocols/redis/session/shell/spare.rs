@@ -73,7 +73,7 @@ impl Shell<'_> {
     /// They have to be compared again afterwards.
     pub(super) async fn get_place(&mut self, request: &Request) -> Result<bool, NotSent> {
         // It is taken out, because the waits have limits of their own.
-        let spare = self.backend.spare.take();
+        let spare = self.server.spare.take();
         let refused = spare.filter(|spare| spare.is_refused);
         let holder = request.has_token().then_some(request);
         let placed = match holder.map_or(Ok(()), |holder| self.machine.look(&holder.resources)) {
@@ -82,7 +82,7 @@ impl Shell<'_> {
             Ok(()) => self.wait_for_place(holder).await,
         };
         if placed.is_err() {
-            self.backend.spare = refused.or_else(|| Some(Spare::from_now(true)));
+            self.server.spare = refused.or_else(|| Some(Spare::from_now(true)));
         }
         placed
     }
@@ -106,8 +106,8 @@ impl Shell<'_> {
     }
 
     fn take_place(&mut self, slot: Slot) {
-        self.backend.spare = None;
-        if let Some(conn) = &mut self.backend.conn {
+        self.server.spare = None;
+        if let Some(conn) = &mut self.server.conn {
             slot.give_to(conn);
             self.machine.server.link = Link::Open;
         }

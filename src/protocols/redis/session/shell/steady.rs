@@ -20,7 +20,7 @@ impl Shell<'_> {
             && !client.has_backlog()
             && client.reservation.is_none()
             && self
-                .backend
+                .server
                 .conn
                 .as_ref()
                 .is_some_and(|conn| conn.inbox.is_empty())
@@ -81,7 +81,7 @@ impl Shell<'_> {
                 return Poll::Ready(Ok(()));
             }
             // A socket that was not ready will wake this task, so it is not asked again.
-            has_replies = take(&mut expects_replies) || has_replies && self.backend.is_ready(false, true, cx);
+            has_replies = take(&mut expects_replies) || has_replies && self.server.is_ready(false, true, cx);
             let got_replies = has_replies && self.read_replies()?;
             if got_replies && self.settle_replies()? {
                 self.give_replies()?;

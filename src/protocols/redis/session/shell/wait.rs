@@ -58,6 +58,11 @@ impl Shell<'_> {
         {
             return Ok(());
         }
+        let wake_on = match self.machine.waits_for_new_rules() && !self.client.is_evicted() {
+            true if self.machine.pending.is_empty() => return Ok(()),
+            true => WakeOn::Nothing,
+            false => WakeOn::Input,
+        };
         let awaits_stop = self.machine.pending.is_blocked() || disconnects && owes_nothing;
         let mut closed = pin!(gate.phase.closed());
         let mut reloaded = pin!(latest.as_ref().map(|latest| latest.replacing()));
@@ -72,10 +77,6 @@ impl Shell<'_> {
             self.narrow_window();
             self.rest();
         }
-        let wake_on = match self.machine.waits_for_new_rules() && !self.client.is_evicted() {
-            true => WakeOn::Nothing,
-            false => WakeOn::Input,
-        };
         let woken = loop {
             let until = idle_until.map(|until| self.slow_reader.deadline(until));
             match self.pause(wake_on, until, &mut changes).await {
@@ -151,7 +152,7 @@ impl Shell<'_> {
             if !self.machine.pending.awaits_server() {
                 return Ok(());
             }
-            if self.machine.is_paused() {
+            if self.machine.outbox.is_paused {
                 Box::pin(self.admit_again()).await?;
             } else {
                 self.pause(WakeOn::Nothing, None, |_| Poll::<()>::Pending).await?;
@@ -170,13 +171,13 @@ impl Shell<'_> {
         let Shell {
             machine,
             client,
-            backend,
+            server,
             ..
         } = self;
         let takes_replies = client.takes_replies();
         let reply_deadline = machine.reply_deadline(takes_replies);
         let backlog_deadline = client.backlog.as_ref().and_then(|backlog| backlog.deadline());
-        let spare_deadline = backend.spare.map(|spare| spare.until);
+        let spare_deadline = server.spare.map(|spare| spare.until);
         let look_at = spare_deadline.into_iter().chain(backlog_deadline).min();
         let deadline = reply_deadline.into_iter().chain(until).chain(look_at).min();
         let watched = machine.flights_to_watch(takes_replies);
@@ -200,7 +201,7 @@ impl Shell<'_> {
             if is_shut
                 || has_left
                 || client.is_ready(&machine.input, reads, cx)
-                || backend.is_ready(machine.wants_to_write(), takes_replies, cx)
+                || server.is_ready(machine.outbox.is_ready(), takes_replies, cx)
             {
                 return Poll::Ready(Ok(Woken::GoOn));
             }

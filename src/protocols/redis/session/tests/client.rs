@@ -20,7 +20,7 @@ pub struct Client {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum Expected {
+pub enum Expected {
     Data {
         id: usize,
     },
@@ -34,7 +34,7 @@ enum Expected {
 }
 
 impl Client {
-    fn send(&mut self, expected: Option<Expected>, command: &str) {
+    pub fn send(&mut self, expected: Option<Expected>, command: &str) {
         let mut bytes = Vec::new();
         write_command(
             &mut bytes,

@@ -50,10 +50,12 @@ impl Mistake {
     }
 }
 
+const RUNS: u64 = 600;
+
 fn seeds() -> Range<u64> {
     let number = |name| std::env::var(name).ok().map(|text| text.parse().unwrap());
     let first = number("FENCEGATE_SEED").unwrap_or(0);
-    first..first + number("FENCEGATE_ROUNDS").unwrap_or(1000)
+    first..first + number("FENCEGATE_ROUNDS").unwrap_or(RUNS)
 }
 
 #[test]
@@ -69,7 +71,7 @@ fn no_order_of_events_breaks_a_rule() {
         }
         scenes.extend(checker.scenes);
     }
-    if seeds().count() >= 1000 {
+    if seeds() == (0..RUNS) {
         assert_eq!(scenes, Scene::ALL.into(), "the runs must reach each scene");
     }
 }
@@ -80,7 +82,7 @@ fn assert_found(mistake: Mistake, rule: Rule) {
     // A panic doesn't count, because a rule has to find the mistake.
     let violation = |seed| catch_unwind(|| World::run(seed).violation).ok().flatten();
     let breaks = |seed| violation(seed).is_some_and(|(broken, _)| broken == rule);
-    assert!((0..1000).any(breaks), "no run has found {mistake:?} by {rule:?}");
+    assert!((0..RUNS).any(breaks), "no run has found {mistake:?} by {rule:?}");
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub struct Session {
     pub machine: Machine<'static, Gate>,
     pub rules: &'static Arc<RedisRules>,
     disconnects_in_outages: bool,
-    waiting: Option<Box<Waiting<Flight>>>,
+    pub waiting: Option<Box<Waiting<Flight>>>,
     pub client: Client,
     socket: ServerSocket,
     inbox: Buf,
@@ -184,7 +184,7 @@ impl Session {
             .resume(*waiting, answer.map_err(NotSent::from), around.now)?
         {
             Taken::Waiting(next) => self.waiting = Some(next),
-            Taken::Something | Taken::Nothing => return self.take_commands(around),
+            Taken::Something | Taken::Nothing => {}
         }
         Ok(())
     }
@@ -206,6 +206,9 @@ impl Session {
                 server.table = Some(Arc::clone(around.table));
                 server.record = RecordStage::Answered;
                 server.is_killable = around.dice.one_in(2);
+                // The gate's own login.
+                self.socket.sent = around.dice.pick(&[0, 60]);
+                self.machine.outbox.begin_at(self.socket.sent);
             }
             Need::Place => server.link = Link::Open,
             Need::Record => server.record = RecordStage::Done,
@@ -254,7 +257,7 @@ impl Session {
     }
 
     fn admit_again(&mut self, around: &mut Surroundings<'_>) {
-        if self.machine.is_paused()
+        if self.machine.outbox.is_paused
             && let Some(outcome) = self.arrive(&self.machine.paused_request(), around)
         {
             around.checker.note(Scene::AdmittedAgain);
@@ -263,11 +266,11 @@ impl Session {
     }
 
     fn send(&mut self, around: &mut Surroundings<'_>) {
-        if !self.machine.wants_to_write() {
+        if !self.machine.outbox.is_ready() {
             return;
         }
         self.socket.room = around.chunk();
-        let (requests, outbox) = self.machine.unsent();
+        let (requests, outbox) = self.machine.unsent(self.socket.sent());
         let result = queued::send(&mut self.socket, requests, outbox);
         let is_cut = matches!(result, Sent::Cut(_));
         let is_sealed = self.socket.sealed() > 0;

@@ -12,7 +12,7 @@ pub struct ServerSocket {
     pub room: usize,
     /// The bytes that were taken, and can't be stopped any more.
     pub taken: Vec<u8>,
-    sent: u64,
+    pub sent: u64,
     /// The text of the record that is begun, and how many of its bytes are not taken yet.
     record: Vec<u8>,
     left: usize,

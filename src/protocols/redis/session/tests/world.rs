@@ -14,7 +14,7 @@ use crate::config;
 use crate::decide::rules::redis::{RedisRules, Table};
 use crate::gate::entry;
 use crate::protocols::redis::Settings;
-use crate::protocols::redis::session::machine::{End, Presence, Stop};
+use crate::protocols::redis::session::machine::{End, Need, Presence, Stop};
 
 pub struct World {
     /// A client whose connection has ended comes again.
@@ -54,8 +54,8 @@ fn rules(count: usize) -> Arc<RedisRules> {
 }
 
 impl World {
-    pub fn run(seed: u64) -> Checker {
-        let mut world = World {
+    fn new(seed: u64) -> World {
+        World {
             sessions: [None, None, None],
             redis: Redis::default(),
             fences: Rc::default(),
@@ -65,7 +65,11 @@ impl World {
             dice: Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15)),
             now: Instant::now(),
             is_calm: false,
-        };
+        }
+    }
+
+    pub fn run(seed: u64) -> Checker {
+        let mut world = World::new(seed);
         for _ in 0..STEPS {
             world.now += Duration::from_millis(1);
             world.random_step();
@@ -287,3 +291,65 @@ const STEPS: usize = 600;
 const CALM_ROUNDS_MAX: usize = 1000;
 /// A large command needs this many rounds to pass in records of TLS.
 const QUIET_ROUNDS: usize = 30;
+
+/// The machine notices the raise when it takes the next piece of the command, and not while it waits.
+#[test]
+fn the_rest_of_a_command_that_was_cut_in_the_middle_goes_nowhere() {
+    let mut world = World::new(0);
+    world.is_calm = true;
+    world.connect(0);
+    let client = &mut world.sessions[0].as_mut().unwrap().client;
+    client.set(0, &"v".repeat(100_000), &mut world.checker);
+    let mut rest = client.unsent.split_off(client.unsent.len() - 100);
+    (0..QUIET_ROUNDS).for_each(|_| world.calm_round(false));
+
+    world.fences.borrow_mut().marks[0].highest = 2;
+    let session = world.sessions[0].as_mut().unwrap();
+    assert!(session.machine.outbox.sent() > 99_000);
+    session.client.unsent.append(&mut rest);
+    for step in [
+        Step::ReadCommands,
+        Step::TakeCommands,
+        Step::Send,
+        Step::TakeReplies,
+    ] {
+        world.step(0, step);
+    }
+    world.tend_abandoned();
+    assert!(world.sessions[0].is_none(), "the connection has ended");
+    assert!(
+        world
+            .checker
+            .history
+            .iter()
+            .any(|line| line.contains("-FENCED stale"))
+    );
+    assert!(!world.checker.has_run(0));
+    assert_eq!(world.checker.violation, None);
+}
+
+#[test]
+fn a_session_that_becomes_outdated_still_gives_the_gates_own_answers() {
+    let mut world = World::new(0);
+    world.is_calm = true;
+    world.connect(0);
+    (0..QUIET_ROUNDS).for_each(|_| world.calm_round(false));
+    let session = world.sessions[0].as_mut().unwrap();
+    session.machine.answer(b"+OK\r\n".to_vec());
+    assert_eq!(session.machine.on_outdated(), Ok(()));
+}
+
+#[test]
+fn a_pop_with_a_tiny_timeout_has_time_for_the_connections_record() {
+    let mut world = World::new(0);
+    world.is_calm = true;
+    world.connect(2);
+    let client = &mut world.sessions[2].as_mut().unwrap().client;
+    client.send(None, "BLPOP free:0:0 0.001");
+    for step in [Step::ReadCommands, Step::TakeCommands, Step::MeetNeed] {
+        world.step(2, step);
+    }
+    let waiting = world.sessions[2].as_ref().unwrap().waiting.as_ref().unwrap();
+    assert_eq!(waiting.need, Need::Record);
+    assert_eq!(waiting.request().timeout, Duration::from_millis(100));
+}

@@ -4,8 +4,10 @@
 //! reply settles. The requests stand in the outbox in the same order, without gaps, and each entry
 //! knows the place of its request.
 
+mod blocked;
 mod reply;
 mod runs;
+mod short;
 #[cfg(test)]
 mod tests;
 mod window;
@@ -14,15 +16,12 @@ use std::collections::{HashSet, VecDeque};
 use std::ops::Range;
 use std::time::Instant;
 
-pub(crate) use self::reply::{
-    Blocked, BlockedStage, Exposure, NamedBy, Naming, PendingReply, QUEUED, ReplyKind, STILL_COMING,
-};
+pub(crate) use self::reply::{Exposure, NamedBy, Naming, PendingReply, QUEUED, ReplyKind, STILL_COMING};
 use self::runs::Followers;
 use self::window::Window;
 use super::permit::Permit;
 use crate::protocols::redis::command::SubscriptionKind;
-use crate::wire::resp::addresses::is_redirect;
-use crate::wire::resp::{Frame, short_reply};
+use crate::wire::resp::Frame;
 
 /// The row of pending replies.
 #[derive(Debug)]
@@ -54,21 +53,21 @@ impl<F> Default for PendingReplies<F> {
 
 impl<F: Permit> PendingReplies<F> {
     /// Adds the reply to a request that stands at this place in the outbox. Its flight is unfenced.
-    #[inline(always)] // so that the entry, which is large, is built in its place and not copied
+    #[inline(always)]
     pub fn push(&mut self, kind: ReplyKind, place: Range<u64>) -> &mut PendingReply<F> {
-        let new = || PendingReply::new(kind, F::unfenced(), place);
-        self.row.extend(std::iter::once_with(new));
-        self.row.back_mut().expect("it was just added")
+        self.row
+            .push_back_mut(PendingReply::new(kind, F::unfenced(), place))
     }
 
     /// Adds a plain reply if `admit` binds its flight. `admit` also gets the flight before it.
-    #[inline(always)]
+    #[inline(always)] // so that the entry, which is large, is built in its place and not copied
     pub fn push_if(
         &mut self,
         place: Range<u64>,
         admit: impl FnOnce(&mut F, Option<&F>) -> bool,
     ) -> Option<&mut PendingReply<F>> {
-        self.push(ReplyKind::Plain, place);
+        let new = || PendingReply::new(ReplyKind::Plain, F::unfenced(), place);
+        self.row.extend(std::iter::once_with(new));
         let mut flights = self.row.iter_mut().map(|reply| &mut reply.flight);
         let flight = flights.next_back()?;
         if !admit(flight, flights.next_back().as_deref()) {
@@ -160,32 +159,23 @@ impl<F: Permit> PendingReplies<F> {
     /// Notes that the server's socket has taken `sent` bytes in all. True if the server had nothing to do
     /// before, so that its time begins now.
     pub fn note_sent(&mut self, sent: u64, now: Instant) -> bool {
-        let mut idle = !self
-            .row
-            .range(..self.sent)
-            .any(|reply| reply.kind.is_the_servers());
-        let mut begins = false;
-        loop {
-            let mut is_run = false;
-            for reply in self.row.range_mut(self.sent..) {
-                if reply.kind.is_the_servers() {
-                    if reply.place.end > sent {
-                        break;
-                    }
-                    reply.sent = Some(now);
-                    begins |= std::mem::take(&mut idle);
-                }
-                self.sent += 1;
-                if reply.followers > 0 {
-                    is_run = true;
+        let mut earlier = self.row.range(..self.sent);
+        let was_idle = !earlier.any(|reply| reply.kind.is_the_servers());
+        let mut has_request = false;
+        while let Some(reply) = self.row.get_mut(self.sent) {
+            if reply.kind.is_the_servers() {
+                if reply.place.end > sent {
                     break;
                 }
+                reply.sent = Some(now);
+                has_request = true;
             }
-            if !is_run {
-                return begins;
+            if reply.followers > 0 {
+                self.note_run_sent(self.sent, sent);
             }
-            self.note_run_sent(self.sent - 1, sent);
+            self.sent += 1;
         }
+        was_idle && has_request
     }
 
     /// The first entry whose request was not sent whole.
@@ -288,67 +278,6 @@ impl<F: Permit> PendingReplies<F> {
 
     // ---- replies
 
-    /// Settles the replies at the front of `bytes` that are short, plain and whole. The server has got `sent`
-    /// bytes. `time` gets the time at which fenced writes were sent, and their number. With 0, it is that of a write without a
-    /// fence. Returns the length of the settled replies, and whether one of them was no error.
-    pub fn settle_short(
-        &mut self,
-        bytes: &[u8],
-        sent: u64,
-        mut time: impl FnMut(Instant, u64),
-    ) -> (usize, bool) {
-        let (mut settled, mut fine, mut count) = (0, false, 0);
-        let mut writes: Option<(Instant, u64)> = None;
-        let mut oldest_unfenced = None;
-        let mut followers = 0;
-        for reply in &mut self.row {
-            let plain = matches!(reply.kind, ReplyKind::Plain) && !reply.muted && !reply.in_transaction;
-            if !plain || reply.place.end > sent {
-                break;
-            }
-            let mut taken = 0;
-            while taken <= reply.followers
-                && let Some((len, is_fine)) = plain_reply(&bytes[settled..])
-            {
-                settled += len;
-                fine |= is_fine;
-                taken += 1;
-            }
-            if let (Some(sent), true) = (reply.sent, taken > 0 && reply.is_fenced_write()) {
-                match &mut writes {
-                    Some((at, n)) if *at == sent => *n += u64::from(taken),
-                    _ => writes
-                        .replace((sent, taken.into()))
-                        .into_iter()
-                        .for_each(|(at, n)| time(at, n)),
-                }
-            } else if reply.is_timed && taken > 0 {
-                oldest_unfenced = oldest_unfenced.or(reply.sent);
-            }
-            if taken <= reply.followers {
-                reply.followers -= taken;
-                followers += taken as usize;
-                break;
-            }
-            reply.flight.settle();
-            count += 1;
-            followers += reply.followers as usize;
-        }
-        self.followers.count -= followers;
-        self.window.note_replies(count + followers);
-        writes.into_iter().for_each(|(at, n)| time(at, n));
-        oldest_unfenced.into_iter().for_each(|at| time(at, 0));
-        self.sent = self.sent.saturating_sub(count);
-        self.row.drain(..count);
-        if self.row.is_empty() {
-            // The next entries then begin at the front again, where the memory is still in the processor's
-            // cache.
-            self.row.clear();
-            self.own_bytes = 0;
-        }
-        (settled, fine)
-    }
-
     /// Takes the first entry, whose reply has come whole. `None` if another reply to the same command is to
     /// come.
     pub fn complete_first(&mut self, frame: &Frame) -> Option<PendingReply<F>> {
@@ -406,45 +335,6 @@ impl<F: Permit> PendingReplies<F> {
         first
     }
 
-    // ---- blocking commands
-
-    /// The command that may block. Only answers of the gate and its probe can stand behind it.
-    #[inline]
-    pub fn blocking(&self) -> Option<&PendingReply<F>> {
-        let mut ends = self.first().into_iter().chain(self.last());
-        ends.find(|reply| reply.kind.is_blocking())
-    }
-
-    pub fn first_blocked_mut(&mut self) -> Option<&mut Blocked> {
-        match &mut self.row.front_mut()?.kind {
-            ReplyKind::Blocking(blocked) => Some(blocked),
-            _ => None,
-        }
-    }
-
-    /// Whether the server has got a command that may block for ever, and the gate does not try to end it yet.
-    pub fn is_blocked(&self) -> bool {
-        let first = self.first().filter(|_| self.sent > 0);
-        first.is_some_and(|first| first.kind.is_blocking()) && self.unblocking_since().is_none()
-    }
-
-    /// Since when the first command has to be ended, if it has to.
-    pub fn unblocking_since(&self) -> Option<Instant> {
-        self.first()?.kind.blocked()?.unblocking_since()
-    }
-
-    /// From now on the command that blocks has to be ended, if there is one.
-    pub fn unblock(&mut self, now: Instant) {
-        if self.is_blocked()
-            && let Some(blocked) = self.first_blocked_mut()
-        {
-            match &mut blocked.stage {
-                BlockedStage::Probing { since, .. } => *since = Some(now),
-                stage => *stage = BlockedStage::Unblocking { since: now },
-            }
-        }
-    }
-
     /// The flight of a command that can still be cut, or else of one that blocks. If the client takes no replies, also those
     /// of the commands that were sent, once for each resource. With `is_paused`, the next command has been cut already.
     pub fn flights_to_watch(&self, takes_replies: bool, is_paused: bool) -> impl Iterator<Item = &F> {
@@ -464,22 +354,5 @@ impl<F: Permit> PendingReplies<F> {
     /// Gives all replies up.
     pub fn into_entries(self) -> impl Iterator<Item = PendingReply<F>> {
         self.row.into_iter()
-    }
-}
-
-/// The length of a whole short reply that only settles its command, and whether it is no error.
-#[inline(always)]
-fn plain_reply(bytes: &[u8]) -> Option<(usize, bool)> {
-    const OK: &[u8] = b"+OK\r\n";
-    if bytes.starts_with(OK) {
-        return Some((OK.len(), true));
-    }
-    let text = &bytes[..short_reply(bytes)?];
-    match text {
-        b"+QUEUED\r\n" => None,
-        [b'-', error @ ..] => {
-            (!is_redirect(error) && !Frame::breaks_off(error)).then_some((text.len(), false))
-        }
-        _ => Some((text.len(), true)),
     }
 }

@@ -10,8 +10,8 @@ use crate::marks::keeper::Cut;
 use crate::protocols::redis::User;
 use crate::protocols::redis::command::SubscriptionKind;
 use crate::protocols::redis::credentials::LoggedIn;
+use crate::protocols::redis::session::machine::blocked::Blocked;
 use crate::protocols::redis::session::machine::permit::Permit;
-use crate::protocols::redis::session::machine::pop::{Pop, is_built_in};
 use crate::protocols::redis::session::machine::resource::{Resource, Resources};
 use crate::wire::resp::Frame;
 use crate::wire::resp::addresses::{Awaited, Listing};
@@ -103,30 +103,6 @@ pub(crate) enum ReplyKind {
     Blocking(Box<Blocked>),
 }
 
-/// A command that may wait for other clients.
-#[derive(Debug)]
-pub(crate) struct Blocked {
-    pub stage: BlockedStage,
-    /// A copy, if it is one of the server's own blocking writes.
-    pub pop: Option<Pop>,
-    /// It may belong to a module that goes on with it after `CLIENT UNBLOCK`.
-    pub is_of_module: bool,
-}
-
-#[derive(Debug)]
-pub(crate) enum BlockedStage {
-    Waiting,
-    /// The gate tries to end it.
-    Unblocking {
-        since: Instant,
-    },
-    /// It has got the `error` of `CLIENT UNBLOCK`, and may run all the same. Without `since`, another client has unblocked it.
-    Probing {
-        since: Option<Instant>,
-        error: Frame,
-    },
-}
-
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum NamedBy {
     SetName,
@@ -190,42 +166,6 @@ impl ReplyKind {
                 | Self::AssumedMulti
                 | Self::Exec
         )
-    }
-}
-
-impl Blocked {
-    pub fn new(name: &str, pop: Option<Pop>) -> Blocked {
-        Blocked {
-            stage: BlockedStage::Waiting,
-            pop,
-            is_of_module: !is_built_in(name),
-        }
-    }
-
-    /// Since when the gate tries to end the command, if it does.
-    pub fn unblocking_since(&self) -> Option<Instant> {
-        match self.stage {
-            BlockedStage::Waiting => None,
-            BlockedStage::Unblocking { since } => Some(since),
-            BlockedStage::Probing { since, .. } => since,
-        }
-    }
-
-    pub fn unblocked_error(&self) -> Option<&Frame> {
-        match &self.stage {
-            BlockedStage::Probing { error, .. } => Some(error),
-            BlockedStage::Waiting | BlockedStage::Unblocking { .. } => None,
-        }
-    }
-
-    /// The copy of a pop that goes on waiting while a new holder comes.
-    pub fn pop_without_token(&self) -> Option<&Pop> {
-        self.pop.as_ref().filter(|pop| !pop.has_token)
-    }
-
-    /// Whether it is a pop that has to move if its resource is renamed.
-    pub fn has_pop_with_token(&self) -> bool {
-        self.pop.as_ref().is_some_and(|pop| pop.has_token)
     }
 }
 

@@ -1,4 +1,4 @@
-//! In a long pipeline, commands that need the same flight share one entry: a *run*.
+//! In a pipeline, commands that need the same flight share one entry: a *run*.
 //!
 //! Until it is sent, a run's request ends with its first command. So the flight commits before the server can have
 //! any of them. The commands that the socket has not taken whole are split off at once, with a flight that has to
@@ -25,8 +25,8 @@ impl<F: Permit> PendingReplies<F> {
 
     /// In a short pipeline, each write keeps its own flight, so that the metrics count it.
     #[inline]
-    pub fn takes_runs(&self) -> bool {
-        self.commands() >= RUNS_FROM
+    pub fn takes_runs_of_writes(&self) -> bool {
+        self.commands() >= RUNS_OF_WRITES_FROM
     }
 
     /// Adds a command of this length to the last entry. That must be plain, and its request must stand right before the
@@ -107,4 +107,4 @@ impl<F: Permit> PendingReply<F> {
     }
 }
 
-const RUNS_FROM: usize = 64;
+const RUNS_OF_WRITES_FROM: usize = 64;

@@ -4,6 +4,7 @@
 
 use super::*;
 use crate::marks::keeper::Flight;
+use crate::protocols::redis::session::machine::blocked::Blocked;
 use crate::wire::resp::Replies;
 
 type Row = PendingReplies<Flight<'static>>;

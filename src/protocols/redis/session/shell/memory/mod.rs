@@ -83,11 +83,12 @@ impl Shell<'_> {
             self.client.backlog.get_or_insert_with(Backlog::new).borrower = Some(own.borrower);
             return;
         }
-        if is_deciding || self.machine.is_outbox_full() {
+        if is_deciding || self.machine.outbox.room() == 0 {
             // The command waits at its fences or in the outbox.
             own.excuse_client();
         } else if held <= OWN_BYTES {
-            return self.machine.shrink();
+            self.machine.input.shrink();
+            return self.machine.outbox.bytes.shrink();
         } else {
             own.await_client(held);
         }

@@ -1,21 +1,81 @@
-//! A copy of a blocking pop, with which the pop can begin again.
+//! What is known of a command that may wait for other clients. `blocking.rs` has the decisions about it.
 
 use std::time::{Duration, Instant};
 
 use crate::protocols::redis::command::lower;
-use crate::wire::resp::write_command;
+use crate::wire::resp::{Frame, write_command};
 
-/// A copy of one of the server's own blocking writes.
+/// A command that may wait for other clients.
+#[derive(Debug)]
+pub(crate) struct Blocked {
+    pub stage: BlockedStage,
+    /// A copy, if it is one of the server's own blocking writes.
+    pub pop: Option<Pop>,
+    /// It may belong to a module that goes on with it after `CLIENT UNBLOCK`.
+    pub is_of_module: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum BlockedStage {
+    Waiting,
+    /// The gate tries to end it.
+    Unblocking {
+        since: Instant,
+    },
+    /// It has got the `error` of `CLIENT UNBLOCK`, and may run all the same. Without `since`, another client has unblocked it.
+    Probing {
+        since: Option<Instant>,
+        error: Frame,
+    },
+}
+
+/// A copy of one of the server's own blocking writes, with which it can begin again.
 #[derive(Debug)]
 pub(crate) struct Pop {
     words: Vec<Vec<u8>>,
     /// The gate compares a token for each of its keys.
-    pub has_token: bool,
+    has_token: bool,
     /// Which word is the timeout.
     timeout_at: usize,
     is_in_ms: bool,
     /// `None` if it waits for ever.
     deadline: Option<Instant>,
+}
+
+impl Blocked {
+    pub fn new(name: &str, pop: Option<Pop>) -> Blocked {
+        Blocked {
+            stage: BlockedStage::Waiting,
+            pop,
+            is_of_module: !is_built_in(name),
+        }
+    }
+
+    /// Since when the gate tries to end the command, if it does.
+    pub fn unblocking_since(&self) -> Option<Instant> {
+        match self.stage {
+            BlockedStage::Waiting => None,
+            BlockedStage::Unblocking { since } => Some(since),
+            BlockedStage::Probing { since, .. } => since,
+        }
+    }
+
+    pub fn unblocked_error(&self) -> Option<&Frame> {
+        match &self.stage {
+            BlockedStage::Probing { error, .. } => Some(error),
+            BlockedStage::Waiting | BlockedStage::Unblocking { .. } => None,
+        }
+    }
+
+    /// The copy of a pop that goes on waiting while a new holder comes.
+    pub fn pop_without_token(&self) -> Option<&Pop> {
+        self.pop.as_ref().filter(|pop| !pop.has_token)
+    }
+
+    /// Whether it is a pop that has to move if its resource is renamed.
+    pub fn has_pop_with_token(&self) -> bool {
+        self.pop.as_ref().is_some_and(|pop| pop.has_token)
+    }
 }
 
 impl Pop {
@@ -59,7 +119,7 @@ impl Pop {
 }
 
 /// Whether the server itself runs this blocking command.
-pub fn is_built_in(name: &str) -> bool {
+fn is_built_in(name: &str) -> bool {
     matches!(name, "blpop" | "brpop" | "brpoplpush" | "blmove" | "blmpop")
         || matches!(
             name,

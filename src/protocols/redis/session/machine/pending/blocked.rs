@@ -1,0 +1,45 @@
+//! The row's command that may block. There is at most one, because no command is taken behind it.
+
+use std::time::Instant;
+
+use super::{PendingReplies, PendingReply, Permit, ReplyKind};
+use crate::protocols::redis::session::machine::blocked::{Blocked, BlockedStage};
+
+impl<F: Permit> PendingReplies<F> {
+    /// The command that may block. Only answers of the gate and its probe can stand behind it.
+    #[inline]
+    pub fn blocking(&self) -> Option<&PendingReply<F>> {
+        let mut ends = self.first().into_iter().chain(self.last());
+        ends.find(|reply| reply.kind.is_blocking())
+    }
+
+    pub fn first_blocked_mut(&mut self) -> Option<&mut Blocked> {
+        match &mut self.row.front_mut()?.kind {
+            ReplyKind::Blocking(blocked) => Some(blocked),
+            _ => None,
+        }
+    }
+
+    /// Whether the server has got a command that may block for ever, and the gate does not try to end it yet.
+    pub fn is_blocked(&self) -> bool {
+        let first = self.first().filter(|_| self.sent > 0);
+        first.is_some_and(|first| first.kind.is_blocking()) && self.unblocking_since().is_none()
+    }
+
+    /// Since when the first command has to be ended, if it has to.
+    pub fn unblocking_since(&self) -> Option<Instant> {
+        self.first()?.kind.blocked()?.unblocking_since()
+    }
+
+    /// From now on the command that blocks has to be ended, if there is one.
+    pub fn unblock(&mut self, now: Instant) {
+        if self.is_blocked()
+            && let Some(blocked) = self.first_blocked_mut()
+        {
+            match &mut blocked.stage {
+                BlockedStage::Probing { since, .. } => *since = Some(now),
+                stage => *stage = BlockedStage::Unblocking { since: now },
+            }
+        }
+    }
+}

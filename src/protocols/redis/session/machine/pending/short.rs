@@ -1,0 +1,89 @@
+//! The fast loop for short replies that only settle their commands.
+
+use std::time::Instant;
+
+use super::{PendingReplies, Permit, ReplyKind};
+use crate::wire::resp::addresses::is_redirect;
+use crate::wire::resp::{Frame, short_reply};
+
+impl<F: Permit> PendingReplies<F> {
+    /// Settles the replies at the front of `bytes` that are short, plain and whole. The server has got `sent`
+    /// bytes. `time` gets the time at which fenced writes were sent, and their number. With 0, it is that of a write without a
+    /// fence. Returns the length of the settled replies, and whether one of them was no error.
+    pub fn settle_short(
+        &mut self,
+        bytes: &[u8],
+        sent: u64,
+        mut time: impl FnMut(Instant, u64),
+    ) -> (usize, bool) {
+        let mut settled = 0;
+        let mut fine = false;
+        let mut count = 0;
+        let mut writes: Option<(Instant, u64)> = None;
+        let mut oldest_unfenced = None;
+        let mut followers = 0;
+        for reply in &mut self.row {
+            let plain = matches!(reply.kind, ReplyKind::Plain) && !reply.muted && !reply.in_transaction;
+            if !plain || reply.place.end > sent {
+                break;
+            }
+            let mut taken = 0;
+            while taken <= reply.followers
+                && let Some((len, is_fine)) = plain_reply(&bytes[settled..])
+            {
+                settled += len;
+                fine |= is_fine;
+                taken += 1;
+            }
+            if let (Some(sent), true) = (reply.sent, taken > 0 && reply.is_fenced_write()) {
+                match &mut writes {
+                    Some((at, n)) if *at == sent => *n += u64::from(taken),
+                    _ => writes
+                        .replace((sent, taken.into()))
+                        .into_iter()
+                        .for_each(|(at, n)| time(at, n)),
+                }
+            } else if reply.is_timed && taken > 0 {
+                oldest_unfenced = oldest_unfenced.or(reply.sent);
+            }
+            if taken <= reply.followers {
+                reply.followers -= taken;
+                followers += taken as usize;
+                break;
+            }
+            reply.flight.settle();
+            count += 1;
+            followers += reply.followers as usize;
+        }
+        self.followers.count -= followers;
+        self.window.note_replies(count + followers);
+        writes.into_iter().for_each(|(at, n)| time(at, n));
+        oldest_unfenced.into_iter().for_each(|at| time(at, 0));
+        self.sent = self.sent.saturating_sub(count);
+        self.row.drain(..count);
+        if self.row.is_empty() {
+            // The next entries then begin at the front again, where the memory is still in the processor's
+            // cache.
+            self.row.clear();
+            self.own_bytes = 0;
+        }
+        (settled, fine)
+    }
+}
+
+/// The length of a whole short reply that only settles its command, and whether it is no error.
+#[inline(always)]
+fn plain_reply(bytes: &[u8]) -> Option<(usize, bool)> {
+    const OK: &[u8] = b"+OK\r\n";
+    if bytes.starts_with(OK) {
+        return Some((OK.len(), true));
+    }
+    let text = &bytes[..short_reply(bytes)?];
+    match text {
+        b"+QUEUED\r\n" => None,
+        [b'-', error @ ..] => {
+            (!is_redirect(error) && !Frame::breaks_off(error)).then_some((text.len(), false))
+        }
+        _ => Some((text.len(), true)),
+    }
+}
