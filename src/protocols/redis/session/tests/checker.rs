@@ -13,6 +13,8 @@ pub enum Rule {
     NothingStale,
     RefusedHasNotRun,
     RunsOnce,
+    /// A write with the highest token is not called stale.
+    RefusalIsTrue,
     /// No client holds up a raise for ever.
     RaisesEnd,
 }
@@ -62,6 +64,7 @@ struct Operation {
     /// Indexes into [`RESOURCES`]. A read has none.
     writes: Vec<usize>,
     token: Option<u64>,
+    in_transaction: bool,
     /// The rule for `new:` has to count for it.
     obeys_new_rules: bool,
     has_run: bool,
@@ -72,6 +75,8 @@ struct Operation {
 pub struct Checker {
     operations: Vec<Operation>,
     has_new_rules: bool,
+    /// Those at the beginning of the present step.
+    pub marks: Marks,
     /// The first one.
     pub violation: Option<(Rule, String)>,
     pub scenes: BTreeSet<Scene>,
@@ -90,10 +95,11 @@ impl Checker {
     }
 
     /// A client makes a command. Returns its id.
-    pub fn begin(&mut self, writes: &[usize], token: Option<u64>) -> usize {
+    pub fn begin(&mut self, writes: &[usize], token: Option<u64>, in_transaction: bool) -> usize {
         self.operations.push(Operation {
             writes: writes.to_vec(),
             token,
+            in_transaction,
             obeys_new_rules: self.has_new_rules,
             has_run: false,
             is_refused: false,
@@ -143,6 +149,19 @@ impl Checker {
         self.require(!self.has_run(id), Rule::RefusedHasNotRun, || {
             format!("{id} is refused after it ran")
         });
+    }
+
+    /// The commands of a transaction share the refusal of one of them.
+    pub fn called_stale(&mut self, id: usize) {
+        let Operation {
+            writes,
+            token,
+            in_transaction,
+            ..
+        } = &self.operations[id];
+        let is_stale = |resource: &usize| token.is_some_and(|token| token < self.marks[*resource].highest);
+        let may_be_true = *in_transaction || writes.is_empty() || writes.iter().any(is_stale);
+        self.require(may_be_true, Rule::RefusalIsTrue, || format!("{id} is not stale"));
     }
 
     pub fn has_run(&self, id: usize) -> bool {

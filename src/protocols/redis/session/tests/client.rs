@@ -17,6 +17,10 @@ pub struct Client {
     expected: VecDeque<Expected>,
     /// The commands that have got `QUEUED`.
     queued: Vec<Expected>,
+    /// It has sent `MULTI`, and not the end of that transaction.
+    in_transaction: bool,
+    /// A command has failed since the last reply to `MULTI`.
+    has_failure: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +33,7 @@ pub enum Expected {
         id: usize,
     },
     Word(&'static str),
+    Multi,
     Exec,
     Discard,
 }
@@ -49,6 +54,7 @@ impl Client {
     }
 
     pub fn present(&mut self, token: u64, dice: &mut Dice) {
+        self.end_transaction(dice);
         self.token = Some(token);
         let start = dice.pick(&["FENCE ", "CLIENT SETNAME fencing-token="]);
         self.send(Some(Expected::Word("OK")), &format!("{start}{token}"));
@@ -56,6 +62,9 @@ impl Client {
 
     /// Sends the next piece of work.
     pub fn work(&mut self, dice: &mut Dice, checker: &mut Checker) {
+        if self.in_transaction {
+            return self.fill_transaction(dice, checker);
+        }
         let resource = self.resource(dice);
         match dice.below(100) {
             0..35 => (0..=dice.below(4)).for_each(|_| self.touch(self.resource(dice), dice, checker)),
@@ -92,14 +101,14 @@ impl Client {
             2 => ("DEL", vec![resource, self.resource(dice)]),
             _ => return self.set(resource, "v", checker),
         };
-        let id = checker.begin(&writes, self.token);
+        let id = checker.begin(&writes, self.token, self.in_transaction);
         let keys = [&resource].into_iter().chain(writes.get(1));
         let keys: Vec<_> = keys.map(|key| format!("{}:{id}", RESOURCES[*key])).collect();
         self.send(Some(Expected::Data { id }), &format!("{name} {}", keys.join(" ")));
     }
 
     pub fn set(&mut self, resource: usize, value: &str, checker: &mut Checker) {
-        let id = checker.begin(&[resource], self.token);
+        let id = checker.begin(&[resource], self.token, self.in_transaction);
         self.send(
             Some(Expected::Data { id }),
             &format!("SET {}:{id} {value}", RESOURCES[resource]),
@@ -107,7 +116,7 @@ impl Client {
     }
 
     fn pop(&mut self, resource: usize, dice: &mut Dice, checker: &mut Checker) {
-        let id = checker.begin(&[resource], self.token);
+        let id = checker.begin(&[resource], self.token, self.in_transaction);
         let (expected, timeout) = dice.pick(&[
             (Expected::Data { id }, "0"),
             (Expected::PopWithTimeout { id }, "0.1"),
@@ -119,10 +128,15 @@ impl Client {
     }
 
     fn transaction(&mut self, dice: &mut Dice, checker: &mut Checker) {
-        self.send(Some(Expected::Word("OK")), "MULTI");
+        self.in_transaction = true;
+        self.send(Some(Expected::Multi), "MULTI");
         if let Some(token) = self.token.filter(|_| dice.one_in(3)) {
             self.send(Some(Expected::Word("OK")), &format!("FENCE {token}"));
         }
+        self.fill_transaction(dice, checker);
+    }
+
+    fn fill_transaction(&mut self, dice: &mut Dice, checker: &mut Checker) {
         for _ in 0..dice.below(4) {
             let resource = self.resource(dice);
             match dice.one_in(12) {
@@ -130,7 +144,14 @@ impl Client {
                 false => self.touch(resource, dice, checker),
             }
         }
+        if !dice.one_in(5) {
+            self.end_transaction(dice);
+        }
+    }
+
+    pub fn end_transaction(&mut self, dice: &mut Dice) {
         match dice.one_in(8) {
+            _ if !std::mem::take(&mut self.in_transaction) => {}
             true => self.send(Some(Expected::Discard), "DISCARD"),
             false => self.send(Some(Expected::Exec), "EXEC"),
         }
@@ -155,8 +176,22 @@ impl Client {
     /// Whether the reply can belong to such a command.
     fn take(&mut self, expected: Expected, reply: &Value, checker: &mut Checker) -> bool {
         let has_no_effect = reply.has_code("FENCED") || reply.has_code("ERR") || reply.has_code("NOPERM");
+        self.has_failure |= has_no_effect;
+        if let Some(id) = expected
+            .id()
+            .filter(|_| reply.error().is_some_and(|(_, text)| text.starts_with("stale")))
+        {
+            checker.called_stale(id);
+        }
         match (expected, reply) {
+            (Expected::Multi, _) => {
+                self.has_failure = false;
+                has_no_effect || reply.as_str() == Some("OK")
+            }
             (Expected::Exec, Value::List(replies)) => {
+                checker.require(!self.has_failure, Rule::RefusedHasNotRun, || {
+                    "a part of a transaction has run".into()
+                });
                 let queued = std::mem::take(&mut self.queued);
                 let mut pairs = queued.iter().zip(replies);
                 queued.len() == replies.len()
@@ -207,7 +242,7 @@ impl Expected {
     fn id(self) -> Option<usize> {
         match self {
             Expected::Data { id } | Expected::PopWithTimeout { id } => Some(id),
-            Expected::Word(_) | Expected::Exec | Expected::Discard => None,
+            Expected::Word(_) | Expected::Multi | Expected::Exec | Expected::Discard => None,
         }
     }
 }

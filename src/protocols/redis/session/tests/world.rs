@@ -196,6 +196,7 @@ impl World {
             return;
         };
         let connection = session.machine.context.connection;
+        self.checker.marks = self.fences.borrow().marks;
         let mut around = self.surroundings(connection);
         let end = match session.step(step, &mut around) {
             Ok(()) => None,
@@ -275,6 +276,9 @@ impl World {
         self.checker
             .require(are_open, Rule::RaisesEnd, || format!("{marks:?}"));
         self.checker.reload_ends();
+        for session in self.sessions.iter_mut().flatten() {
+            session.client.end_transaction(&mut self.dice);
+        }
 
         let is_done =
             |session: &Session| session.client.has_all_replies() && session.machine.pending.is_empty();
