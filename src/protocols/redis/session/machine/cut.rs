@@ -50,7 +50,6 @@ impl<C: Context> Machine<'_, C> {
         let muted = next.muted;
         let answer = self.error_for(&self.cut_error(stale, cut));
         self.drop_unsent();
-        self.is_ending = true;
         if let Some(answer) = answer.filter(|_| is_next) {
             self.pending.push_own(answer, muted);
         }
@@ -89,6 +88,7 @@ impl<C: Context> Machine<'_, C> {
     fn drop_unsent(&mut self) {
         self.outbox.drop_requests();
         self.pending.drop_unsent();
+        self.end_with_gap();
     }
 
     /// Gives this answer to the next request, and to the rest of its transaction.

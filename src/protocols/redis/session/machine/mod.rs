@@ -103,6 +103,8 @@ pub(crate) struct Machine<'a, C: Context> {
     ahead_until: u64,
     /// No more commands are taken. The connection ends once the client has got all its replies.
     is_ending: bool,
+    /// A command gets no reply, so the client would take a later answer for that reply.
+    has_gap: bool,
     /// The refusal that the client doesn't get, because its connection ends instead.
     outage: Option<Vec<u8>>,
 }
@@ -204,6 +206,7 @@ impl<'a, C: Context> Machine<'a, C> {
             precedents: [None, None],
             ahead_until: 0,
             is_ending: false,
+            has_gap: false,
             outage: None,
         };
         machine.profile.identity.read_again(config.rules);
@@ -226,6 +229,12 @@ impl<'a, C: Context> Machine<'a, C> {
     /// Takes no more commands. The client still gets the replies that wait for it.
     pub fn end(&mut self) {
         self.is_ending = true;
+    }
+
+    /// The same after a command that gets no reply.
+    fn end_with_gap(&mut self) {
+        self.is_ending = true;
+        self.has_gap = true;
     }
 
     #[inline]

@@ -135,8 +135,7 @@ impl<C: Context> Machine<'_, C> {
 
     /// Answers the next command.
     pub fn answer(&mut self, answer: Vec<u8>) {
-        // After an outage, the client would take it for the reply to an earlier command.
-        if self.outage.is_none() {
+        if !self.has_gap {
             let muted = self.profile.mutes(&ReplyKind::Plain);
             self.pending.push_own(answer, muted);
         }
@@ -177,7 +176,7 @@ impl<C: Context> Machine<'_, C> {
             return Some(line);
         }
         self.outage = Some(line);
-        self.is_ending = true;
+        self.end_with_gap();
         None
     }
 

@@ -152,7 +152,7 @@ impl<C: Context> Machine<'_, C> {
             // The server has replied before it got the whole command. The rest must not be sent.
             self.pending.clear();
             self.outbox.drop_requests();
-            self.is_ending = true;
+            self.end_with_gap();
             return Ok(());
         }
         // In a transaction a command is queued or refused, and elsewhere it is never queued.

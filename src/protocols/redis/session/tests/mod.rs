@@ -99,3 +99,9 @@ fn a_request_that_is_taken_out_of_its_tls_record_runs_although_it_is_refused() {
 fn a_pop_that_is_unblocked_without_a_probe_runs_although_it_is_refused() {
     assert_found(Mistake::TrustsUnblock, Rule::RefusedHasNotRun);
 }
+
+/// A raise ends the connection in a TLS record, while a later command waits at its fence and is refused then.
+#[test]
+fn a_command_that_was_dropped_does_not_get_the_refusal_of_a_later_one() {
+    assert_eq!(World::run(1211).violation, None);
+}
