@@ -84,7 +84,7 @@ pub(crate) fn send<'r, F: Commit + 'r>(
 }
 
 impl Conn {
-    /// [`Conn::send_queued`] for requests in any form.
+    /// As [`Conn::send_queued`], but each request is a flight and its place.
     #[inline]
     pub(crate) fn send_in_order<'r, 'k: 'r>(
         &mut self,

@@ -118,7 +118,7 @@ impl<C: Context> Machine<'_, C> {
                 since: blocked.unblocking_since(),
                 error: frame.clone(),
             };
-            // A session that ends needs it too, so this is no `send_own`.
+            // A session that ends needs it too, and `send_own` would drop it then.
             let place = self.outbox.queue(|out| out.extend_from_slice(PROBE));
             self.pending.push(ReplyKind::UnblockProbe, place);
         }
@@ -147,7 +147,7 @@ impl<C: Context> Machine<'_, C> {
         }
     }
 
-    /// The gate has had this blocking command ended. It goes on, or the client learns why it doesn't.
+    /// The gate has unblocked this command. Either the command begins again, or the client gets an error.
     pub(super) fn after_unblocking(
         &mut self,
         reply: &PendingReply<C::Flight>,

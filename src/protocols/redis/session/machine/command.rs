@@ -83,10 +83,10 @@ pub(super) enum Next {
     Done(Disposition),
 }
 
-/// What only the shell can get, because it takes time.
+/// Something that a command has to wait for. Only the shell can get it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Need {
-    /// The connection to the server. If the time is right, the shell also asks who that connection is.
+    /// The connection to the server. Before some commands, the shell also asks the server who that connection is.
     Server(Purpose),
     /// The connection, and the server's command table.
     Table,
@@ -100,7 +100,7 @@ pub(crate) enum Need {
     Record,
     /// The answer to a `FENCE REPORT`.
     Report,
-    /// About so much time, but no more than `at_most`.
+    /// A pause with jitter. It is never longer than `at_most`.
     Pause { about: Duration, at_most: Duration },
 }
 
@@ -118,7 +118,7 @@ pub(crate) enum Purpose {
 
 /// What the shell has got for a [`Need`].
 pub(crate) enum Answer<F> {
-    /// The command needs nothing for itself.
+    /// The shell has changed only the state of the connection.
     Ready,
     Keys(Keys),
     Place {

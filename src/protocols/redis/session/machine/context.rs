@@ -33,7 +33,7 @@ pub(crate) trait Context {
     /// Why the marks would refuse these tokens at this moment. This raises nothing.
     fn look(&self, resources: &[Resource]) -> Option<Refused>;
 
-    /// Puts a denial into words.
+    /// The refusal that the client and the log get for this denial.
     fn describe(&self, denial: Denial, resources: &[Resource]) -> Refusal;
 
     /// Whether requests for this resource wait for what a crash has left behind, or for another gate.
@@ -42,7 +42,7 @@ pub(crate) trait Context {
     /// Whether only new connections can use the gate's present keeper.
     fn has_new_keeper(&self) -> bool;
 
-    /// The write has its reply, and may still take effect. Returns until when.
+    /// The write has its reply, and may still take effect. Returns the time at which its doubt ends.
     fn leave_in_doubt(&mut self, flight: Self::Flight, resources: &[Resource]) -> Instant;
 
     /// Checks a login against the listener's `clients`. With `reports`, a failure is counted and logged.
@@ -85,18 +85,18 @@ pub(crate) enum Event<'e> {
         number: Option<u64>,
         has_raised: bool,
     },
-    /// So many commands with one claim under this rule have passed, and have raised nothing.
+    /// `count` commands with one claim under this rule have passed, and have raised nothing.
     AdmittedUsual {
         rule: usize,
         has_token: bool,
         count: u64,
     },
-    /// So many fenced writes have got their replies after this time.
+    /// A number of fenced writes have got their replies after this time.
     Answered {
         writes: u64,
         took: Duration,
     },
-    /// The server has needed this time for so many writes, whose doubts only time could end.
+    /// The server has needed this time for fenced writes on a connection that has no proof.
     TimeWithoutProof {
         writes: u64,
         took: Duration,

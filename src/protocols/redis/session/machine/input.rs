@@ -104,7 +104,7 @@ impl Input {
         (self.bytes.len() < STREAM_AT || self.needs_more) && !self.has_ended()
     }
 
-    /// Lets `read` add bytes, of which it returns the number.
+    /// `read` adds bytes to the buffer, and returns their number. 0 means that the client has closed its side.
     #[inline]
     pub fn fill<E>(&mut self, read: impl FnOnce(&mut Buf) -> Result<usize, E>) -> Result<usize, E> {
         let bytes = &mut self.bytes;

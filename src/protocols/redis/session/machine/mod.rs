@@ -231,7 +231,7 @@ impl<'a, C: Context> Machine<'a, C> {
         self.is_ending = true;
     }
 
-    /// The same after a command that gets no reply.
+    /// Ends the session after a command that gets no reply. The gate then answers no later command.
     fn end_with_gap(&mut self) {
         self.is_ending = true;
         self.has_gap = true;

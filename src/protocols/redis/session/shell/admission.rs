@@ -66,7 +66,7 @@ impl<'a> Shell<'a> {
         let asks = asks(resources);
         let stated = self.machine.profile.stated();
         let mut applicant = env.applicant(request.write, if is_new { &stated } else { Stated::NOTHING });
-        // There was room for it when its raise began, and what is refused as overloaded must raise nothing.
+        // A request that has raised a mark must not be refused as overloaded, so it gets a place of its own.
         let own_place = WaitLimit::new(1);
         if let Occasion::Turn(waiting) = occasion
             && (self.machine.context.ahead.has_raised(self.machine.input.number) || waiting.has_raised())

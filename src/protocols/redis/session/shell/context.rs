@@ -38,7 +38,7 @@ impl<'a> GateContext<'a> {
         }
     }
 
-    /// These flights are about to be sent.
+    /// Begins to watch the gate's ownership, if one of these unsent flights depends on it.
     #[inline]
     pub fn watch_ownership<'f>(&mut self, mut flights: impl Iterator<Item = &'f Flight<'f>>) {
         if self.ownership.is_none() && self.env.keeper.is_leased() {

@@ -10,7 +10,7 @@ use crate::marks::keeper::Flight;
 use crate::protocols::redis::session::machine::{Answer, End, Need, NotSent, Purpose, Taken, Waiting};
 
 impl<'a> Shell<'a> {
-    /// Meets the needs of a command, until it has no more. False if it stays in the input.
+    /// Gets all that a command waits for. Returns false if the command is postponed, and stays in the input.
     pub(super) async fn attend(&mut self, mut waiting: Box<Waiting<Flight<'a>>>) -> Result<bool, End> {
         loop {
             let answer = self.meet(&waiting).await;

@@ -64,7 +64,7 @@ impl Shell<'_> {
         Ok(())
     }
 
-    /// True if the client counts as gone from now on.
+    /// Updates the reservation and the backlog. Returns true if the client counts as gone from now on.
     #[inline]
     pub(super) fn tend_memory(&mut self) -> bool {
         if let Some(own) = self.client.reservation.take() {
